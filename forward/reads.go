@@ -38,12 +38,12 @@ func NewReadReporter(state *fsm.Machine) *ReadReporter {
 // Next returns the next report, which is empty if there is nothing to report. isFollower tells whether
 // another node is the leader; if it is false, no reads are collected.
 func (r *ReadReporter) Next(isFollower bool) (reads []byte) {
-	r.state.ReportReads(isFollower)
+	r.state.Reads.Collect(isFollower)
 	if !isFollower {
 		r.Interval = idleReportInterval
 		return nil
 	}
-	reads = r.state.ReadReport(min(command.MaxReadReport, int(maxReportRate*r.Interval.Seconds())))
+	reads = r.state.Reads.Report(min(command.MaxReadReport, int(maxReportRate*r.Interval.Seconds())))
 	prev := r.evicted
 	r.evicted = r.state.Evictions()
 	if r.Interval = reportInterval(min(r.Interval, maxReportInterval), int64(r.evicted-prev),

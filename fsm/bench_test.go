@@ -34,15 +34,14 @@ func benchKey(i int) string {
 func filledMachine(b testing.TB, n int, ttl, interval int64) *Machine {
 	b.Helper()
 	m := New(nil)
-	s := m.newMap(sessions.Type, declaredTTL{}, noLimits)
-	m.table([]byte(sessions.Name)).setState(s)
+	s := m.tables.createMap(sessions.Name, sessions.Type, mapOptions{limits: noLimits})
 	for i := range n {
-		m.version++
+		m.state.version++
 		expiry := int64(0)
 		if ttl > 0 {
 			expiry = ttl + interval/int64(n)*int64(i)
 		}
-		s.put(nil, []byte(benchKey(i)), benchValue, nil, store.Header{Version: m.version, Expiry: expiry})
+		s.put(nil, []byte(benchKey(i)), benchValue, nil, store.Header{Version: m.state.version, Expiry: expiry})
 	}
 	return m
 }
@@ -149,8 +148,8 @@ func BenchmarkExpire(b *testing.B) {
 		b.StopTimer()
 		m := filledMachine(b, keys, second, 0)
 		b.StartTimer()
-		for index := uint64(1); m.HasExpiringEntries(); index++ {
-			m.Due(2 * second)
+		for index := uint64(1); m.Planner.HasExpiringEntries(); index++ {
+			m.Planner.Due(2 * second)
 			if err := m.Apply(index, command.AppendLogEntry(nil, 2*second, 0, &command.Decisions{Expire: maxExpired},
 				0)); err != nil {
 				b.Fatal(err)
@@ -172,7 +171,7 @@ func BenchmarkAdmit(b *testing.B) {
 	}{{"there", 512, 1 << 30}, {"first", keys, 1 << 30}, {"full", keys, 50 << 20}} {
 		b.Run(c.name, func(b *testing.B) {
 			m := filledMachine(b, keys, 0, 0)
-			m.SetLocalShare(c.limit)
+			m.Balancer.SetLocalShare(c.limit)
 			table := m.Table(sessions.Name)
 			var seed atomic.Uint64
 			b.ReportAllocs()
@@ -200,8 +199,8 @@ func BenchmarkAdmit(b *testing.B) {
 			if decodedOf(table, e, v) == nil {
 				admit(table, e, v, v, int64(len(v.Bytes()))*3/2)
 			}
-			m.version++
-			c.put(e, key, benchValue, nil, store.Header{Version: m.version})
+			m.state.version++
+			c.put(e, key, benchValue, nil, store.Header{Version: m.state.version})
 		}
 	})
 }
@@ -231,7 +230,7 @@ func BenchmarkEvict(b *testing.B) {
 
 				}
 				var d command.Decisions
-				m.AddVictims(&d.Victims, int64(len(ops)))
+				m.Planner.AddVictims(&d.Victims, int64(len(ops)))
 				entry = command.AppendBatch(command.AppendLogEntry(entry[:0], 1, 0, &d, 1), &command.Batch{
 					Origin: 1, FirstPending: sequence, First: sequence, Base: 1, Count: len(keys), Ops: ops})
 				if err := m.Apply(m.Index()+1, entry); err != nil {

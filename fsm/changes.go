@@ -95,14 +95,16 @@ type ChangeLog struct {
 	changes      Changes // shares its array with the published copy, which appending leaves intact
 	olderChanges int     // number of changes that precede those of the latest Raft log entry
 	bytes        int64
-	modified     bool // the change log is listed in changeLogs.modified
+	modified     bool // the change log is listed in ChangeLogs.modified
 }
 
-// changeLogs holds the logs of all watched maps. The machine's mutex guards it.
-type changeLogs struct {
+// ChangeLogs keeps the logs of all watched maps within their memory.
+type ChangeLogs struct {
+	mu           *sync.Mutex // the machine's mutex
 	all          []*ChangeLog
 	modified     []*ChangeLog // change logs that the current Raft log entry has modified
 	bytes, limit int64
+	maxBytes     int64 // upper bound of limit; see Balancer.LimitChanges
 
 	// Any number of entries can expire together, however slowly they were written. So that watchers see them all,
 	// expirations may exceed the limit by borrowing free memory, which is at least what they have just released.
@@ -110,47 +112,47 @@ type changeLogs struct {
 }
 
 // borrowed returns the number of bytes by which expirations rightfully exceed the limit.
-func (logs *changeLogs) borrowed() int64 {
+func (logs *ChangeLogs) borrowed() int64 {
 	return max(min(logs.bytes-logs.limit, logs.expiredBytes, logs.freeBytes), 0)
 }
 
 // Watch returns a [ChangeLog] that records the map's changes for as long as the map has the given
 // type. For imdgo's internal maps, the log signals that something changed but retains no changes.
 func (t *Table) Watch(kind command.MapType) *ChangeLog {
-	defer t.machine.Local.Shrink()
-	t.machine.mu.Lock()
-	defer t.machine.mu.Unlock()
+	defer t.balancer.local.Shrink()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	l := &ChangeLog{Changed: make(chan struct{}, 1), table: t, mapType: kind, changes: Changes{First: 1}}
 	l.publish()
-	t.machine.logs.all = append(t.machine.logs.all, l)
+	t.changeLogs.all = append(t.changeLogs.all, l)
 	t.logs = append(t.logs, l)
-	t.machine.rebalanceLocal()
+	t.balancer.rebalance()
 	return l
 }
 
 // Close stops recording and releases the log's memory.
 func (l *ChangeLog) Close() {
-	m := l.table.machine
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	logs := l.table.changeLogs
+	logs.mu.Lock()
+	defer logs.mu.Unlock()
 	l.drop(len(l.changes.List))
 	isThis := func(other *ChangeLog) bool { return other == l }
-	m.logs.all, l.table.logs = slices.DeleteFunc(m.logs.all, isThis), slices.DeleteFunc(l.table.logs, isThis)
-	m.rebalanceLocal()
+	logs.all, l.table.logs = slices.DeleteFunc(logs.all, isThis), slices.DeleteFunc(l.table.logs, isThis)
+	l.table.balancer.rebalance()
 }
 
 // Trim returns borrowed memory, by dropping changes whose numbers are less than end.
 func (l *ChangeLog) Trim(end uint64) {
-	m := l.table.machine
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	logs := l.table.changeLogs
+	logs.mu.Lock()
+	defer logs.mu.Unlock()
 	n := 0
-	for excess := m.logs.bytes - m.logs.limit; excess > 0 && l.changes.First+uint64(n) < end; n++ {
+	for excess := logs.bytes - logs.limit; excess > 0 && l.changes.First+uint64(n) < end; n++ {
 		excess -= int64(l.changes.List[n].cost)
 	}
 	l.drop(n)
 	l.publish()
-	m.rebalanceLocal()
+	l.table.balancer.rebalance()
 }
 
 // Latest returns the changes that are still in memory. All of them are already visible to reads.
@@ -179,23 +181,23 @@ func (l *ChangeLog) addExtension(e *store.Entry, previous int64) {
 	}
 }
 
-// ResyncWatchers tells all watchers to read their maps again. Call it after this node's clock has
+// Resync tells all watchers to read their maps again. Call it after this node's clock has
 // gone back, because entries that seemed expired are then visible again.
-func (m *Machine) ResyncWatchers() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, l := range m.logs.all {
+func (logs *ChangeLogs) Resync() {
+	logs.mu.Lock()
+	defer logs.mu.Unlock()
+	for _, l := range logs.all {
 		l.resync()
 	}
-	m.logs.publish()
+	logs.publish()
 }
 
-// DropChanges frees memory by discarding the older half of the largest [ChangeLog]. It returns
+// Drop frees memory by discarding the older half of the largest [ChangeLog]. It returns
 // false if all change logs are empty.
-func (m *Machine) DropChanges() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.logs.shrink()
+func (logs *ChangeLogs) Drop() bool {
+	logs.mu.Lock()
+	defer logs.mu.Unlock()
+	return logs.shrink()
 }
 
 // record appends a change to the map's change logs, if there are any.
@@ -211,7 +213,7 @@ func (s *mapState) record(kind ChangeKind, e *store.Entry, v, displaced *store.V
 		if kind != Stored {
 			c.cost += uint32(e.HeapBytes())
 		}
-		if kind != Stored && !v.LiveAt(s.memory.appliedTime) {
+		if kind != Stored && !v.LiveAt(s.state.clock) {
 			c.Kind = Expired
 		}
 		l.markModified()
@@ -239,7 +241,7 @@ func (l *ChangeLog) resync() {
 }
 
 func (l *ChangeLog) markModified() {
-	if logs := &l.table.machine.logs; !l.modified {
+	if logs := l.table.changeLogs; !l.modified {
 		l.modified, l.olderChanges = true, len(l.changes.List)
 		logs.modified = append(logs.modified, l)
 	}
@@ -247,9 +249,9 @@ func (l *ChangeLog) markModified() {
 
 func (l *ChangeLog) addBytes(kind ChangeKind, bytes int64) {
 	l.bytes += bytes
-	l.table.machine.logs.bytes += bytes
+	l.table.changeLogs.bytes += bytes
 	if kind == Expired {
-		l.table.machine.logs.expiredBytes += bytes
+		l.table.changeLogs.expiredBytes += bytes
 	}
 }
 
@@ -264,7 +266,7 @@ func (l *ChangeLog) drop(n int) {
 }
 
 func (l *ChangeLog) publish() {
-	logs := &l.table.machine.logs
+	logs := l.table.changeLogs
 	latest := l.changes
 	latest.Borrowing = len(latest.List) > 0 && logs.borrowed() > 0
 	latest.limit = logs.limit
@@ -274,7 +276,7 @@ func (l *ChangeLog) publish() {
 
 // publish makes the changes of a fully applied Raft log entry visible to readers, and enforces the size
 // limit of the change logs.
-func (logs *changeLogs) publish() {
+func (logs *ChangeLogs) publish() {
 	for _, l := range logs.modified {
 		if l.modified = false; command.IsInternal(l.table.name) {
 			l.drop(len(l.changes.List))
@@ -289,7 +291,7 @@ func (logs *changeLogs) publish() {
 
 // shrink drops the older half of the largest change log, and returns false if all are empty. The changes
 // made by the latest Raft log entry are dropped last, because even a fast reader may not have seen them.
-func (logs *changeLogs) shrink() bool {
+func (logs *ChangeLogs) shrink() bool {
 	if logs.bytes == 0 {
 		return false
 	}
@@ -301,4 +303,12 @@ func (logs *changeLogs) shrink() bool {
 	l.drop(n)
 	l.publish()
 	return true
+}
+
+// resyncIfTooLarge makes the watchers reread the map if the change log has grown too large to publish. That bounds
+// its memory within one log entry.
+func (l *ChangeLog) resyncIfTooLarge() {
+	if l.bytes/2 > l.table.changeLogs.maxBytes {
+		l.resync()
+	}
 }

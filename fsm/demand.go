@@ -29,7 +29,7 @@ type Demand struct {
 func (m *Machine) Demand(now int64) Demand {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.demand.current(now)
+	return m.limiter.demand.current(now)
 }
 
 func (d Demand) current(now int64) Demand {
@@ -42,28 +42,28 @@ func (d Demand) current(now int64) Demand {
 // deferIfNeeded records the demand of an operation that exceeds a memory limit, and reports whether the
 // operation must be deferred until the limit is raised. The result depends only on the replicated state and
 // the log entry.
-func (m *Machine) deferIfNeeded(s *mapState, g growth) bool {
-	overLimit := !m.fits(g) && m.deferral&command.DeferRejection != 0
-	overPinnedLimit := !m.fitsPinnedLimit(s, g)
-	if !overLimit && !overPinnedLimit || overPinnedLimit && m.deferral&command.DeferPinned == 0 ||
+func (l *limiter) deferIfNeeded(s *mapState, g growth) bool {
+	overLimit := !l.fits(g) && l.deferral&command.DeferRejection != 0
+	overPinnedLimit := !l.fitsPinnedLimit(s, g)
+	if !overLimit && !overPinnedLimit || overPinnedLimit && l.deferral&command.DeferPinned == 0 ||
 		s.policy == nil && !s.fits(g) {
 		return false // raising a limit would not help
 	}
-	d := &m.demand
-	if *d = d.current(m.appliedTime); d.logIndex != m.applyingIndex {
-		d.Bytes, d.Pinned, d.logIndex, d.expiry = 0, 0, m.applyingIndex, 0
+	d := &l.demand
+	if *d = d.current(l.state.clock); d.logIndex != l.logIndex {
+		d.Bytes, d.Pinned, d.logIndex, d.expiry = 0, 0, l.logIndex, 0
 	}
-	d.expiry = max(d.expiry, m.appliedTime+demandTTL(g.writtenBytes))
+	d.expiry = max(d.expiry, l.state.clock+demandTTL(g.writtenBytes))
 	if overPinnedLimit {
-		d.Pinned = max(d.Pinned, m.pinned+g.bytes)
+		d.Pinned = max(d.Pinned, l.state.pinned+g.bytes)
 	}
 	if overLimit {
-		d.Bytes = max(d.Bytes, m.used+g.bytes)
-		d.Since = cmp.Or(d.Since, m.appliedTime)
+		d.Bytes = max(d.Bytes, l.state.used+g.bytes)
+		d.Since = cmp.Or(d.Since, l.state.clock)
 	}
-	if !m.isFull(s, g) && m.deferral&command.DeferEviction == 0 {
+	if !l.isFull(s, g) && l.deferral&command.DeferEviction == 0 {
 		return false
 	}
-	d.Deferred = m.applyingIndex
+	d.Deferred = l.logIndex
 	return true
 }

@@ -42,7 +42,7 @@ func TestWriteDeferredUntilLimitRaised(t *testing.T) {
 			l := newLeader(t, 1)
 			l.proposeAll(declarePolicy("locks", command.NoEviction), declarePolicy("essential", command.Essential),
 				put(mapNamed("pages"), "a", 1000), put(mapNamed("pages"), "b", 1000))
-			used := l.used
+			used := l.state.used
 			budget := command.Budget{Member: "n1", Bytes: 1 << 20, Limit: used + 500, PinnedLimit: 1000}
 			l.propose(command.Decisions{Limit: budget})
 			write := put(mapNamed(test.mapName), "k", test.size)

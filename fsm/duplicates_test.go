@@ -136,9 +136,9 @@ func TestExpiredOriginDoesNotChangeHash(t *testing.T) {
 			batchOf(bob, 1, 1, 0, setWithTimeout(5000, "b", "1")))
 		r.apply(3*second, nil)
 	}
-	seen.dropExpiredOrigins(seen.Clock())
-	if len(seen.origins) != 1 || len(unseen.origins) != 2 {
-		t.Fatalf("%d and %d origins, want 1 and 2", len(seen.origins), len(unseen.origins))
+	seen.state.origins.dropExpired(seen.Clock())
+	if len(seen.state.origins) != 1 || len(unseen.state.origins) != 2 {
+		t.Fatalf("%d and %d origins, want 1 and 2", len(seen.state.origins), len(unseen.state.origins))
 	}
 	if seen.hash() != unseen.hash() {
 		t.Error("the hash includes an expired origin")
@@ -152,8 +152,8 @@ func TestExpiredOriginDoesNotChangeHash(t *testing.T) {
 		t.Error("a returning origin has stored old state")
 	}
 	unseen.apply(10*second, nil, batchOf(99, 1, 1, 10*second, barrier()))
-	if len(unseen.origins) != 1 {
-		t.Errorf("%d origins, want only the new one", len(unseen.origins))
+	if len(unseen.state.origins) != 1 {
+		t.Errorf("%d origins, want only the new one", len(unseen.state.origins))
 	}
 }
 
@@ -181,7 +181,7 @@ func TestBarrierResultsAreNotStored(t *testing.T) {
 		t.Errorf("results = %+v, want two Applied and then version 1", got)
 	}
 	stored := 0
-	r.origins[alice].eachLiveRow(r.Clock(), func(row) { stored++ })
+	r.state.origins[alice].eachLiveRow(r.Clock(), func(row) { stored++ })
 	if stored != 1 {
 		t.Errorf("%d results are stored, want 1", stored)
 	}

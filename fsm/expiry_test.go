@@ -30,10 +30,10 @@ func fill(r *replica, n int, ttl func(i int) int64) {
 func expireDue(r *replica, now int64) (rounds []int) {
 	r.t.Helper()
 	for {
-		if at, ok := r.NextDue(); !ok || at > now {
+		if at, ok := r.Planner.NextDue(); !ok || at > now {
 			return rounds
 		}
-		if !r.Due(now) {
+		if !r.Planner.Due(now) {
 			continue // the index is still sorting
 		}
 		before := r.Account().Entries
@@ -74,8 +74,8 @@ func TestExpiryRemovesLimitedNumber(t *testing.T) {
 				t.Fatalf("got %d entries after filling, want %d", n, c.entries)
 			}
 			rounds := expireDue(r, 5000*second)
-			if n := r.Account().Entries; n != 0 || r.Expirations() != uint64(c.entries) {
-				t.Errorf("%d entries are left, %d expired; want all expired", n, r.Expirations())
+			if n := r.Account().Entries; n != 0 || r.Account().Expirations != uint64(c.entries) {
+				t.Errorf("%d entries are left, %d expired; want all expired", n, r.Account().Expirations)
 			}
 			if len(rounds) > c.rounds {
 				t.Errorf("%d rounds, want %d", len(rounds), c.rounds)
@@ -86,7 +86,7 @@ func TestExpiryRemovesLimitedNumber(t *testing.T) {
 						i, len(rounds), n, maxExpired)
 				}
 			}
-			if r.HasExpiringEntries() {
+			if r.Planner.HasExpiringEntries() {
 				t.Error("the expiry index is not empty")
 			}
 		})
@@ -96,13 +96,13 @@ func TestExpiryRemovesLimitedNumber(t *testing.T) {
 func TestDueWaitsUntilTickHasPassed(t *testing.T) {
 	r := newReplica(t)
 	r.do(0, set("k", "v", explicitTTL(1)))
-	if !r.HasExpiringEntries() {
+	if !r.Planner.HasExpiringEntries() {
 		t.Error("HasExpiringEntries returned false")
 	}
-	if r.Due(tick - 2) {
+	if r.Planner.Due(tick - 2) {
 		t.Error("due before its tick has passed")
 	}
-	if !r.Due(tick - 1) {
+	if !r.Planner.Due(tick - 1) {
 		t.Error("not due after its tick")
 	}
 }
@@ -110,7 +110,7 @@ func TestDueWaitsUntilTickHasPassed(t *testing.T) {
 // A leader that sleeps until NextDue misses no expired entry, and has at most one spurious wakeup per slot.
 func TestNothingIsDueBeforeNextDue(t *testing.T) {
 	r := newReplica(t)
-	if _, ok := r.NextDue(); ok {
+	if _, ok := r.Planner.NextDue(); ok {
 		t.Error("NextDue of an empty machine returned true")
 	}
 	fill(r, 300, func(i int) int64 { return 1 + int64(i%7)*tick*3/2 })
@@ -119,15 +119,15 @@ func TestNothingIsDueBeforeNextDue(t *testing.T) {
 	r.do(0, command.AppendSet(nil, command.Set, timeout, command.Target{Name: "other"}, "k", explicitTTL(5*tick), nil,
 		nil))
 	idle := 0
-	for now := int64(0); r.HasExpiringEntries(); {
-		at, ok := r.NextDue()
+	for now := int64(0); r.Planner.HasExpiringEntries(); {
+		at, ok := r.Planner.NextDue()
 		if !ok {
 			t.Fatal("NextDue returned false although entries have an expiry")
 		}
-		if at > now && r.Due(at-1) {
+		if at > now && r.Planner.Due(at-1) {
 			t.Fatalf("Due found an expired entry before NextDue, %d", at)
 		}
-		if r.Due(at) {
+		if r.Planner.Due(at) {
 			r.apply(at, &command.Decisions{Expire: maxExpired})
 		} else if idle++; idle > 20 {
 			t.Fatalf("NextDue returned %d with nothing due too often", at)
@@ -139,7 +139,7 @@ func TestNothingIsDueBeforeNextDue(t *testing.T) {
 	}
 	r.do(0, set("k", "v", explicitTTL(hour)))
 	r.do(0, set("k", "v", noTTL))
-	if _, ok := r.NextDue(); ok {
+	if _, ok := r.Planner.NextDue(); ok {
 		t.Error("NextDue returned true after the expiry was removed")
 	}
 }
@@ -150,11 +150,11 @@ func TestEntryWithRemovedExpiryNeverExpires(t *testing.T) {
 	for _, m := range []*replica{r, follower} {
 		fill(m, 100, func(i int) int64 { return 1 + int64(i)*tick })
 		fill(m, 100, func(int) int64 { return 0 })
-		if m.HasExpiringEntries() {
+		if m.Planner.HasExpiringEntries() {
 			t.Error("HasExpiringEntries returned true")
 		}
 	}
-	if r.Due(100 * second) {
+	if r.Planner.Due(100 * second) {
 		t.Error("an entry is due")
 	}
 	// Three entries get an expiry again, in a new slot or in the one that they still occupy.
@@ -162,23 +162,23 @@ func TestEntryWithRemovedExpiryNeverExpires(t *testing.T) {
 		m.do(0, set("key50", "v", explicitTTL(second)), set("key51", "v", explicitTTL(hour)),
 			set("key52", "v", explicitTTL(hour)))
 		m.do(0, set("key52", "v", noTTL))
-		if !m.HasExpiringEntries() {
+		if !m.Planner.HasExpiringEntries() {
 			t.Error("HasExpiringEntries returned false")
 		}
 	}
-	if !r.Due(2 * second) {
+	if !r.Planner.Due(2 * second) {
 		t.Fatal("nothing is due")
 	}
 	for _, m := range []*replica{r, follower} {
 		m.apply(2*second, &command.Decisions{Expire: 9})
 		m.expectEntry("key50", "nothing")
-		if n := m.Account().Entries; n != 99 || m.Expirations() != 1 {
-			t.Errorf("%d entries are left, %d expired; want 99 and 1", n, m.Expirations())
+		if n := m.Account().Entries; n != 99 || m.Account().Expirations != 1 {
+			t.Errorf("%d entries are left, %d expired; want 99 and 1", n, m.Account().Expirations)
 		}
 	}
 	m := follower // the follower has not called Due, so its index still has the old slots
-	if rounds := expireDue(m, 2*hour); len(rounds) != 1 || m.HasExpiringEntries() {
-		t.Errorf("rounds = %v, HasExpiringEntries() = %v; want 1 round, false", rounds, m.HasExpiringEntries())
+	if rounds := expireDue(m, 2*hour); len(rounds) != 1 || m.Planner.HasExpiringEntries() {
+		t.Errorf("rounds = %v, HasExpiringEntries() = %v; want 1 round, false", rounds, m.Planner.HasExpiringEntries())
 	}
 	m.expectEntry("key51", "nothing")
 	m.expectEntry("key52", "v@204 until 0")
@@ -250,7 +250,7 @@ func TestExpiryDoesNotDependOnSlotLayout(t *testing.T) {
 func TestExtendedDeadlineSurvivesPendingExpire(t *testing.T) {
 	r := newReplica(t)
 	r.do(0, set("a", "v", explicitTTL(second)), set("b", "v", explicitTTL(second)), set("c", "v", noTTL))
-	if !r.Due(2 * second) {
+	if !r.Planner.Due(2 * second) {
 		t.Fatal("nothing is due")
 	}
 	r.do(second/2, setTTL("a", hour))
@@ -268,13 +268,13 @@ func TestLogEntriesSortTheExpiryIndex(t *testing.T) {
 	fill(r, entries, func(i int) int64 { return second + int64(i) })
 	fill(r, entries, func(int) int64 { return hour })
 	r.do(0, set("last", "v", explicitTTL(2*second)))
-	if r.Due(10 * second) {
+	if r.Planner.Due(10 * second) {
 		t.Fatal("Due found the last entry before it had moved the others")
 	}
 	for range entries / maxExpired {
 		r.apply(10*second, nil)
 	}
-	if !r.Due(10 * second) {
+	if !r.Planner.Due(10 * second) {
 		t.Error("Due did not find the last entry")
 	}
 }

@@ -158,8 +158,8 @@ func goldenLog(t *testing.T) (zipped []byte) {
 		for i, ops := range rare {
 			d := &command.Decisions{FirstVersion: 1 << 40}
 			if left := len(rare) - i; left <= 2 { // the same writes with and without a deferral
-				d.Limit = command.Budget{Member: "large", Bytes: 1 << 20, Limit: m.used + 2000,
-					PinnedLimit: m.pinned + 500}
+				d.Limit = command.Budget{Member: "large", Bytes: 1 << 20, Limit: m.state.used + 2000,
+					PinnedLimit: m.state.pinned + 500}
 				d.Defer = command.Deferral(left-1) * deferAll
 			}
 			if i == 1 { // after the first one has found the memory full

@@ -20,7 +20,7 @@ import (
 func (m *Machine) Hash() (index, hash uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.index, m.hash()
+	return m.state.index, m.state.hash()
 }
 
 // A Checksum is the state hash computed by a [command.Checksum] operation, with the index of the
@@ -35,37 +35,33 @@ func (m *Machine) Checksum() Checksum {
 	return m.checksum
 }
 
-// hash returns a digest of the whole state. The caller holds mu.
-func (m *Machine) hash() uint64 {
+// hash returns a digest of the whole state.
+func (st *state) hash() uint64 {
 	d := newDigest()
-	d.writeNumbers(m.version, uint64(m.clock.Load()), uint64(m.wallTime), uint64(m.limit), uint64(m.protocolVersion))
-	d.writeNumbers(m.hashTables(), m.hashOrigins(), m.hashRegistry(), uint64(m.budget.Bytes))
-	d.writeNumbers(uint64(m.budget.Limit), uint64(m.budget.PinnedLimit))
-	d.writeString(m.budget.Member)
-	_, _ = d.Write(m.removals.record())
-	if m.tagHistory.latest != 0 {
-		_, _ = d.Write(m.tagHistory.record())
+	d.writeNumbers(st.version, uint64(st.clock), uint64(st.wallTime), uint64(st.limit), uint64(st.protocolVersion))
+	d.writeNumbers(st.hashMaps(), st.hashOrigins(), st.hashRegistry(), uint64(st.budget.Bytes))
+	d.writeNumbers(uint64(st.budget.Limit), uint64(st.budget.PinnedLimit))
+	d.writeString(st.budget.Member)
+	_, _ = d.Write(st.removals.record())
+	if st.tagHistory.latest != 0 {
+		_, _ = d.Write(st.tagHistory.record())
 	}
 	return d.Sum64()
 }
 
-func (m *Machine) hashTables() (sum uint64) {
-	for name, table := range m.existingTables {
-		s := table.current.Load()
-		if s == nil {
-			continue
-		}
+func (st *state) hashMaps() (sum uint64) {
+	for name, s := range st.maps {
 		d := newDigest()
 		d.writeString(name)
 		d.writeNumbers(uint64(s.encoding))
 		d.writeNumbers(uint64(s.mapType), uint64(s.ttl.nanoseconds), boolToBit(s.declared), boolToBit(s.ttl.declared),
-			uint64(s.limits.entries), uint64(s.limits.bytes), uint64(s.limits.policy), s.hash())
+			uint64(s.limits.entries), uint64(s.limits.bytes), uint64(s.limits.policy), s.hashEntries())
 		sum += d.Sum64()
 	}
 	return sum
 }
 
-func (s *mapState) hash() (sum uint64) {
+func (s *mapContents) hashEntries() (sum uint64) {
 	d := newDigest()
 	s.entries.Each(func(e *store.Entry) {
 		v := e.Value()
@@ -79,9 +75,9 @@ func (s *mapState) hash() (sum uint64) {
 	return sum
 }
 
-func (m *Machine) hashOrigins() (sum uint64) {
-	clock := m.clock.Load()
-	for id, o := range m.origins {
+func (st *state) hashOrigins() (sum uint64) {
+	clock := st.clock
+	for id, o := range st.origins {
 		if o.expired(clock) {
 			continue
 		}

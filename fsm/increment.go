@@ -9,9 +9,9 @@ import (
 
 // increment adds to an integer. The sum is returned in the result's Version field, so a duplicate request
 // receives the original sum.
-func (m *Machine) increment(s *mapState, op *command.Op) command.Result {
+func (x *executor) increment(s *mapState, op *command.Op) command.Result {
 	var old []byte
-	if _, v := m.find(s, op.Key); v != nil {
+	if _, v := s.findLive(op.Key); v != nil {
 		switch f := v.Format(); {
 		case f.Conflicts(op.Format):
 			return command.Result{Code: command.SchemaMismatch, Version: uint64(f.Schema())}
@@ -20,14 +20,14 @@ func (m *Machine) increment(s *mapState, op *command.Op) command.Result {
 		}
 		old, op.Tags = v.Bytes(), v.Tags()
 	}
-	encoded, sum, err := value.Integer(op.Integer).Add(m.buffer[:0], old, op.Delta)
-	if m.buffer = encoded; errors.Is(err, value.ErrOverflow) {
+	encoded, sum, err := value.Integer(op.Integer).Add(x.buffer[:0], old, op.Delta)
+	if x.buffer = encoded; errors.Is(err, value.ErrOverflow) {
 		return command.Result{Code: command.Overflow}
 	} else if err != nil {
 		return command.Result{Code: command.NotInteger}
 	}
 	op.Value = encoded
-	result := m.set(s, op)
+	result := x.set(s, op)
 	if result.Code == command.Applied {
 		result.Version = sum
 	}

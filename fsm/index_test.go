@@ -37,7 +37,7 @@ func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
 	m := newReplica(t)
 	fill(m, n, func(int) int64 { return 0 })
 	m.deleteAllButEveryNth(0, n, keep)
-	if !m.RebuildingIndex() {
+	if !m.Planner.RebuildingIndex() {
 		t.Fatalf("%d of %d entries are left, but no rebuild has started", m.Table(sessions.Name).Len(), n)
 	}
 	stop := make(chan struct{})
@@ -58,7 +58,7 @@ func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
 			}
 		})
 	}
-	for i := 0; m.RebuildingIndex(); i++ {
+	for i := 0; m.Planner.RebuildingIndex(); i++ {
 		if err := m.invariants(); err != nil {
 			t.Fatal(err)
 		}
@@ -74,7 +74,7 @@ func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
 	}
 	close(stop)
 	readers.Wait()
-	for _, e := range m.scratch[:cap(m.scratch)] {
+	for _, e := range m.worklist.scratch[:cap(m.worklist.scratch)] {
 		if e != nil {
 			t.Fatalf("scratch still holds %s after the rebuild", e.Key())
 		}
@@ -96,7 +96,7 @@ func TestIndexFreesMemoryAfterShrinking(t *testing.T) {
 	fill(m, n, func(int) int64 { return 0 })
 	full := live() - empty
 	m.deleteAllButEveryNth(0, n, 1000)
-	for m.RebuildingIndex() {
+	for m.Planner.RebuildingIndex() {
 		m.do(m.Clock())
 	}
 	m.do(1000*hour, barrier()) // expires the operation results kept for deduplication

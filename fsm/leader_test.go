@@ -35,7 +35,7 @@ func (l *leader) propose(d command.Decisions, ops ...op) []command.Result {
 	if len(ops) > 0 {
 		batches = append(batches, batchOf(l.Index()+1<<32, 1, 1, 1, ops...))
 	}
-	l.AddVictims(&d.Victims, int64(bytes))
+	l.Planner.AddVictims(&d.Victims, int64(bytes))
 	l.maxVictimBytes = max(l.maxVictimBytes, d.Victims.Len())
 	l.delivered = l.delivered[:0]
 	if err := l.Apply(l.Index()+1, entryOf(1, 0, &d, batches...)); err != nil {
@@ -81,7 +81,7 @@ func (l *leader) canFit(target command.Target, pairs map[string]int) bool {
 	}
 	s := l.Table(target.Name).current.Load()
 	if s == nil {
-		return total <= l.limit
+		return total <= l.state.limit
 	}
 	added := int64(len(pairs))
 	total += added * policyCost(s.limits.policy)
@@ -91,16 +91,16 @@ func (l *leader) canFit(target command.Target, pairs map[string]int) bool {
 			added--
 		}
 	}
-	inMap, inAll := total, l.pinned+total
+	inMap, inAll := total, l.state.pinned+total
 	if s.policy == nil {
 		existing = s.entries.Len()
-		inMap, inAll = s.cost-own+total, l.pinned-own+total
+		inMap, inAll = s.cost-own+total, l.state.pinned-own+total
 		if grows := total - own; grows <= 0 && added <= 0 {
 			return true
 		}
-		return inMap <= s.limits.bytes && inAll <= l.limit && existing+added <= s.limits.entries
+		return inMap <= s.limits.bytes && inAll <= l.state.limit && existing+added <= s.limits.entries
 	}
-	return inMap <= s.limits.bytes && inAll <= l.limit && int64(len(pairs)) <= s.limits.entries
+	return inMap <= s.limits.bytes && inAll <= l.state.limit && int64(len(pairs)) <= s.limits.entries
 }
 
 // declareMaps declares n maps with different limits and policies.

@@ -25,8 +25,8 @@ type lender struct {
 // take all the rest.
 func newLender(t *testing.T) *lender {
 	r := &lender{replica: newReplica(t)}
-	r.SetLocalShare(lenderShare)
-	r.LendFreeMemory(2 * lenderLimit)
+	r.Balancer.SetLocalShare(lenderShare)
+	r.Balancer.LendFreeMemory(2 * lenderLimit)
 	r.setLimit(lenderLimit)
 	r.fill(lenderLimit / 5)
 	table := r.Table(sessions.Name)
@@ -68,15 +68,15 @@ func TestDecodedValuesYieldFreeMemory(t *testing.T) {
 			return lenderLimit/2 - r.Account().Used
 		},
 		"to a lower budget of this node": func(r *lender) int64 {
-			r.LendFreeMemory(lenderLimit / 2)
+			r.Balancer.LendFreeMemory(lenderLimit / 2)
 			return lenderLimit/2 - r.Account().Used
 		},
 		"to an incoming snapshot": func(r *lender) int64 {
-			r.SetIncomingSnapshotBytes(lenderLimit / 2)
+			r.Balancer.SetIncomingSnapshotBytes(lenderLimit / 2)
 			return lenderLimit/2 - r.Account().Used
 		},
 		"but not their share": func(r *lender) int64 {
-			r.SetIncomingSnapshotBytes(2 * lenderLimit)
+			r.Balancer.SetIncomingSnapshotBytes(2 * lenderLimit)
 			return 0
 		},
 		"to the values that a view retains": func(r *lender) int64 {
@@ -120,7 +120,7 @@ func TestReservationsShrinkBeforeApplyReturns(t *testing.T) {
 // A node without a leader or a state still needs memory for its loads and invalidations.
 func TestFreeMemoryIsLentWithoutALimit(t *testing.T) {
 	r := newLender(t)
-	r.SetIncomingSnapshotBytes(1000)
+	r.Balancer.SetIncomingSnapshotBytes(1000)
 	if r.Reset(); r.Local.Limit() != lenderShare+2*lenderLimit {
 		t.Errorf("node-local data may use %d bytes", r.Local.Limit())
 	}
@@ -128,7 +128,7 @@ func TestFreeMemoryIsLentWithoutALimit(t *testing.T) {
 
 func TestChangeLogsYieldFreeMemory(t *testing.T) {
 	r := newLender(t)
-	r.LimitChanges(4 * lenderShare)
+	r.Balancer.LimitChanges(4 * lenderShare)
 	defer r.Table(sessions.Name).Watch(sessions.Type).Close()
 	r.fill(lenderLimit / 2)
 	if a := r.Account(); a.Changes <= lenderShare {

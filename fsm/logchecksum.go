@@ -49,6 +49,6 @@ func (c *logChecksum) add(index uint64, entry []byte, before, after int64) {
 func (m *Machine) Checkpoints() []Checkpoint {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	all := append([]Checkpoint{{m.index, m.logChecksum.sum}}, m.logChecksum.recent[:]...)
+	all := append([]Checkpoint{{m.state.index, m.state.logChecksum.sum}}, m.state.logChecksum.recent[:]...)
 	return slices.Compact(slices.DeleteFunc(all, func(c Checkpoint) bool { return c.Index == 0 }))
 }

@@ -14,13 +14,13 @@ import (
 type removalCounters struct {
 	evicted, expired   atomic.Uint64
 	evictedByMapLimits atomic.Uint64      // portion of evicted caused by the map's own limits
-	expiryLag          *metrics.Durations // Machine.ExpiryLag, shared by all maps
+	expiryLag          *metrics.Durations // shared by all maps; see Machine.RecordExpiryLag
 }
 
 // expire removes an expired entry.
 func (s *mapState) expire(e *store.Entry) {
 	s.table.removalCounts.expired.Add(1)
-	s.table.removalCounts.expiryLag.Add(time.Duration(s.memory.appliedTime-e.Value().Expiry()), 1)
+	s.table.removalCounts.expiryLag.Add(time.Duration(s.state.clock-e.Value().Expiry()), 1)
 	s.remove(e)
 }
 
@@ -49,17 +49,17 @@ type MapInfo struct {
 func (m *Machine) Maps() []MapInfo {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	all := make([]MapInfo, 0, len(m.existingTables))
-	for _, t := range m.existingTables {
-		all = append(all, t.info())
+	all := make([]MapInfo, 0, len(m.state.maps))
+	for _, s := range m.state.maps {
+		all = append(all, s.table.info())
 	}
 	return all
 }
 
 // Info describes the map. It returns false if the map does not exist.
 func (t *Table) Info() (MapInfo, bool) {
-	t.machine.mu.Lock()
-	defer t.machine.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	if t.current.Load() == nil {
 		return MapInfo{}, false
 	}
@@ -101,7 +101,7 @@ func zeroIfUnlimited(limit int64) int64 {
 func (m *Machine) Find(name string) *Table {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	t := m.tables[name]
+	t := m.tables.byName[name]
 	if t == nil || t.current.Load() == nil && !t.opened {
 		return nil
 	}
@@ -114,7 +114,7 @@ func (t *Table) OpenedType() command.MapType {
 	if kind, ok := t.Kind(); ok {
 		return kind
 	}
-	t.machine.mu.Lock()
-	defer t.machine.mu.Unlock()
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	return t.openedType
 }

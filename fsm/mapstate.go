@@ -2,39 +2,67 @@ package fsm
 
 import (
 	"math"
+	"slices"
 
 	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/store"
 )
 
-// mapState holds the entries and options of a map. Clear replaces the whole mapState, so that it
-// need not visit any entry.
+// mapState is a map with everything that a node derives from it. Its methods keep those parts consistent when an
+// entry changes. Clear replaces the whole mapState, so that it need not visit any entry.
+//
+// Readers use mapType and entries without a lock. The machine's mutex guards everything else.
 type mapState struct {
-	mapType  command.MapType
-	nameHash uint64 // hash of the map's name
-	table    *Table
-	entries  store.Map
+	mapContents
 
-	// The machine's mutex guards the fields below.
-	memory *memoryAccount
-	worklistItem
-	mapOptions
-	encoding   uint8      // see MapInfo.Encoding
+	name     string
+	nameHash uint64
+	state    *state
+	table    *Table // nil while a Builder holds the map
+
 	cost       int64      // bytes that the entries count against the memory budget
 	retentions retentions // old values kept for each open view of the map
+	rejected   rejectedWrite
+	worklistItem
 	victimSelection
-	rejected rejectedWrite
+}
+
+// newMapState adds an empty map to st, in place of any other with that name.
+func newMapState(st *state, w *worklist, name string, kind command.MapType, options mapOptions) *mapState {
+	s := &mapState{
+		mapContents:  mapContents{mapType: kind, mapOptions: options},
+		name:         name,
+		nameHash:     nameHash(name),
+		state:        st,
+		worklistItem: worklistItem{worklist: w},
+	}
+	s.entries.Init(w.expiries, s.expire)
+	s.policy = s.newPolicy()
+	s.markBusy()
+	st.maps[name] = s
+	return s
 }
 
 // worklist tracks the maps that need maintenance, so that idle maps add no cost to a log entry. The
 // machine's mutex guards it.
 type worklist struct {
-	expiryQueue store.ExpiryQueue
-	busy        []*mapState           // maps that need maintenance after the current log entry
-	evictable   store.Heap[*mapState] // maps with evictable entries, by descending age
-	proposing   []*mapState           // maps that are proposing victims for the next log entry
-	rankedAt    uint64                // state version at which the ages in evictable are computed
+	expiries  *store.ExpiryQueue
+	busy      []*mapState           // maps that need maintenance after the current log entry
+	evictable store.Heap[*mapState] // maps with evictable entries, by descending age
+	proposing []*mapState           // maps that are proposing victims for the next log entry
+	rankedAt  uint64                // state version at which the ages in evictable are computed
+	scratch   []*store.Entry        // reused by all index rebuilds
+}
+
+func newWorklist() *worklist { return &worklist{expiries: new(store.ExpiryQueue)} }
+
+// finishMaps does the maintenance of the busy maps.
+func (w *worklist) finishMaps() {
+	w.busy = slices.DeleteFunc(w.busy, func(s *mapState) bool {
+		s.busy = s.finish()
+		return !s.busy
+	})
 }
 
 // worklistItem holds the fields that the [worklist] needs in each map.
@@ -50,16 +78,8 @@ type worklistItem struct {
 	cleared bool // the map was cleared or dropped, and needs no more maintenance
 }
 
-// mapOptions are the options that the registry or Declare operations have set.
-type mapOptions struct {
-	declared bool // options have been declared, so operations with Op.Declared are accepted
-	ttl      declaredTTL
-	limits   limits
-}
-
 // victimSelection holds a map's eviction state.
 type victimSelection struct {
-	mapName     string
 	policy      eviction.Policy[*store.Entry] // nil if entries are never evicted
 	remoteReads eviction.RemoteReads
 	victimRuns  runRange
@@ -77,24 +97,8 @@ type proposal struct {
 	count, cost int64
 }
 
-// declaredTTL is the default TTL of a map, if a client has declared one.
-type declaredTTL struct {
-	nanoseconds int64
-	declared    bool
-}
-
-// limits are the declared limits of a map.
-type limits struct {
-	entries, bytes int64 // math.MaxInt64 means unlimited
-	policy         command.Policy
-}
-
-func (l limits) unlimited() bool { return l.entries == math.MaxInt64 && l.bytes == math.MaxInt64 }
-
-var noLimits = limits{entries: math.MaxInt64, bytes: math.MaxInt64}
-
 func (s *mapState) newPolicy() eviction.Policy[*store.Entry] {
-	config := eviction.Config{Clock: func() uint64 { return s.memory.version }, Remote: &s.remoteReads}
+	config := eviction.Config{Clock: func() uint64 { return s.state.version }, Remote: &s.remoteReads}
 	switch s.limits.policy {
 	case command.NoEviction, command.Essential:
 		return nil
@@ -127,13 +131,13 @@ func (s *mapState) markBusy() {
 
 // finish does the maintenance that follows a log entry. It reports whether the map needs more after the
 // next log entry, even if it is not written.
-func (s *mapState) finish(scratch *[]*store.Entry) (more bool) {
+func (s *mapState) finish() (more bool) {
 	if s.cleared {
 		return false
 	}
 	s.byteGrowth.update()
 	s.entryGrowth.update()
-	*scratch = s.entries.Rebuild(*scratch)
+	s.worklist.scratch = s.entries.Rebuild(s.worklist.scratch)
 	if s.policy != nil && s.policy.Len() > 0 && s.heapPos == 0 {
 		s.worklist.evictable.Update(s)
 	}
@@ -160,7 +164,7 @@ func (s *mapState) setPolicy(p command.Policy) {
 		}
 	})
 	s.addCost(cost)
-	s.memory.limit = max(s.memory.limit, s.memory.used) // raised until the excess is evicted; see adjustLimit
+	s.state.limit = max(s.state.limit, s.state.used) // raised until the excess is evicted; see adjustLimit
 }
 
 // overLimits reports whether the map exceeds its own limits. That happens if the limits were
@@ -175,14 +179,55 @@ func (s *mapState) needsShrinking() bool { return s.policy != nil && !s.cleared 
 // addCost adds cost to the memory account. A negative cost means freed memory.
 func (s *mapState) addCost(cost int64) {
 	s.cost += cost
-	s.memory.used += cost
+	s.state.used += cost
 	if s.policy == nil {
-		s.memory.pinned += cost
+		s.state.pinned += cost
 	}
 }
 
 // find returns the entry of key, or nil.
 func (s *mapState) find(key []byte) *store.Entry { return s.entries.Get(alias(key)) }
+
+// findLive returns the entry of key, unless the entry has expired at the applied clock. An expired
+// entry is absent to every operation, even while it is still in memory.
+func (s *mapState) findLive(key []byte) (*store.Entry, *store.Value) {
+	e := s.find(key)
+	if v := s.state.liveValue(e); v != nil {
+		return e, v
+	}
+	return nil, nil
+}
+
+// removeExpired removes those of the given entries that have expired, which frees their memory like that of
+// any other expired entry. It reports whether there were any.
+func (s *mapState) removeExpired(entries []*store.Entry) (removed bool) {
+	for _, e := range entries {
+		if s.state.liveValue(e) == nil {
+			s.remove(e)
+			removed = true
+		}
+	}
+	return removed
+}
+
+// expiryFor returns the expiry time of an entry written now, or 0 if it never expires. The operation's
+// explicit TTL takes precedence over the map's declared TTL, which takes precedence over the default TTL of
+// the caller's cache.
+func (s *mapState) expiryFor(ttl command.TTL) int64 {
+	d := ttl.Nanoseconds
+	if !ttl.Explicit && s.ttl.declared {
+		d = s.ttl.nanoseconds
+	} else if ttl.Capped && s.ttl.declared && s.ttl.nanoseconds != 0 {
+		d = min(d, s.ttl.nanoseconds)
+	}
+	if d == 0 {
+		return 0
+	}
+	if clock := s.state.clock; d <= math.MaxInt64-clock {
+		return clock + d
+	}
+	return math.MaxInt64
+}
 
 // growthOf returns the growth of the map if an entry of the given [store.TaggedCost] is written. e is the
 // existing entry, or nil.
@@ -205,7 +250,7 @@ func (s *mapState) put(e *store.Entry, key, data []byte, tags command.Tags, h st
 	var displaced *store.Value
 	switch old := e.Value(); {
 	case len(s.table.logs) == 0: // no watchers: skip reading old, which would be a CPU cache miss
-	case !old.LiveAt(s.memory.appliedTime):
+	case !old.LiveAt(s.state.clock):
 		s.record(Expired, e, old, nil)
 	case old.Format() != h.Format:
 		displaced = old
@@ -217,7 +262,7 @@ func (s *mapState) put(e *store.Entry, key, data []byte, tags command.Tags, h st
 			s.policy.Resize(e, delta)
 		}
 	}
-	s.entries.Replace(e, v, s.memory.appliedTime)
+	s.entries.Replace(e, v, s.state.clock)
 	s.record(Stored, e, v, displaced)
 }
 
@@ -240,9 +285,9 @@ func (s *mapState) restore(key string, v *store.Value) bool {
 }
 
 func (s *mapState) create(key string, v *store.Value) *store.Entry {
-	e := s.entries.Insert(key, v, s.memory.appliedTime)
+	e := s.entries.Insert(key, v, s.state.clock)
 	if e != nil {
-		s.memory.entries++
+		s.state.entries++
 		s.addCost(s.costOf(e))
 	}
 	return e
@@ -252,7 +297,7 @@ func (s *mapState) create(key string, v *store.Value) *store.Entry {
 func (s *mapState) setExpiry(e *store.Entry, expiry int64, birth store.Birth) {
 	previous := e.Value().Expiry()
 	s.retentions.retain(e)
-	s.entries.SetExpiry(e, expiry, birth, s.memory.appliedTime)
+	s.entries.SetExpiry(e, expiry, birth, s.state.clock)
 	if previous != 0 && e.Value().LiveAt(previous) {
 		for _, l := range s.table.logs {
 			if l.mapType == s.mapType {
@@ -286,12 +331,12 @@ func (s *mapState) evict(key []byte, version uint64, overwritten []*store.Entry)
 func (s *mapState) discard(e *store.Entry, kind ChangeKind) {
 	s.record(kind, e, e.Value(), nil)
 	s.retentions.retainRemoved(e)
-	s.table.machine.recordRemoval(s.nameHash, e.Hash(), e.Value().Version())
+	s.table.history.recordRemoval(s.nameHash, e.Hash(), e.Value().Version())
 	startedRebuild := s.entries.Remove(e)
 	if startedRebuild {
 		s.markBusy()
 	}
-	s.memory.entries--
+	s.state.entries--
 	s.addCost(-s.costOf(e))
 }
 
@@ -302,7 +347,7 @@ func (s *mapState) clear() {
 	s.entries.Close()
 	s.retentions.retainAll(s.cost)
 	s.addCost(-s.cost)
-	s.memory.entries -= s.entries.Len()
+	s.state.entries -= s.entries.Len()
 	s.worklist.evictable.Remove(s)
 	s.cleared = true
 }

@@ -29,7 +29,7 @@ func TestVictimListIsBoundedInBytes(t *testing.T) {
 	}
 	for range 50 { // the order of the maps is random
 		v := command.Victims{MaxBytes: maxBytes}
-		r.AddVictims(&v, 1<<20)
+		r.Planner.AddVictims(&v, 1<<20)
 		if v.Len() < maxBytes-key || v.Len() > maxBytes+2*key {
 			t.Fatalf("the victims take %d bytes, want about %d", v.Len(), maxBytes)
 		}

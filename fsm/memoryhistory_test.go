@@ -83,7 +83,7 @@ func (h *history) randomVictim(named []modelVictim) modelVictim {
 // proposedVictims returns the victims that a leader would add to the next log entry.
 func (m *Machine) proposedVictims(bytes int64) (victims []modelVictim) {
 	var v command.Victims
-	m.AddVictims(&v, bytes)
+	m.Planner.AddVictims(&v, bytes)
 	_ = v.Runs(func(name []byte, list command.VictimList) { // v is well formed
 		first := true
 		for key, version, ok := list.Next(); ok; key, version, ok = list.Next() {
@@ -102,8 +102,8 @@ func (m *Machine) proposedVictims(bytes int64) (victims []modelVictim) {
 // perturbPolicies makes a node's eviction policies differ from those of other nodes, in both data and
 // order. No result may depend on them.
 func (h *history) perturbPolicies(m *Machine) {
-	for _, name := range shuffledKeys(h.Rand, m.tables) {
-		s := m.tables[name].current.Load()
+	for _, name := range shuffledKeys(h.Rand, m.tables.byName) {
+		s := m.tables.byName[name].current.Load()
 		if s == nil || s.policy == nil {
 			continue
 		}
@@ -120,7 +120,7 @@ func (h *history) perturbPolicies(m *Machine) {
 		}
 		declared, old := s.limits.policy, s.policy
 		s.limits.policy = command.Policy(h.IntN(int(command.NoEviction)))
-		s.policy = checkedPolicy{s.newPolicy(), s.memory, h.t}
+		s.policy = checkedPolicy{s.newPolicy(), &s.state.memoryAccount, h.t}
 		s.limits.policy = declared
 		s.entries.Each(func(e *store.Entry) {
 			old.Remove(e)

@@ -396,22 +396,22 @@ func (m *model) setManyIfUnchanged(mm *modelMap, r request) command.Result {
 // in random order.
 func (m *model) buildMachine(r *rand.Rand) *Machine {
 	n := New(nil)
-	n.version, n.wallTime, n.removals = m.version, m.wall,
+	n.state.version, n.state.wallTime, n.state.removals = m.version, m.wall,
 		removals{slices.Clone(m.removals.slots), m.removals.firstVersion}
-	n.clock.Store(m.clock)
-	n.limit, n.target, n.budget = m.limit, m.budget.Bytes, m.budget
+	n.state.clock = m.clock
+	n.published.clock.Store(m.clock)
+	n.state.limit, n.state.target, n.state.budget = m.limit, m.budget.Bytes, m.budget
 	for _, name := range shuffledKeys(r, m.maps) {
 		mm := m.maps[name]
-		s := n.newMap(mm.kind, declaredTTL{mm.ttl, mm.declared}, mm.limits)
-		s.declared, s.encoding = mm.hasOptions, mm.encoding
-		n.table([]byte(name)).setState(s)
+		s := n.tables.createMap(name, mm.kind, mapOptions{mm.hasOptions, declaredTTL{mm.ttl, mm.declared}, mm.limits})
+		s.encoding = mm.encoding
 		for _, key := range shuffledKeys(r, mm.entries) {
 			e := mm.entries[key]
 			h := store.Header{Version: e.version, Expiry: e.expiry, Format: e.format, Birth: e.birth}
 			s.put(nil, []byte(key), []byte(e.value), nil, h)
 		}
 	}
-	n.finishMaps()
+	n.worklist.finishMaps()
 	for _, id := range shuffledKeys(r, m.origins) {
 		mo := m.origins[id]
 		size := 64
@@ -421,7 +421,7 @@ func (m *model) buildMachine(r *rand.Rand) *Machine {
 			}
 		}
 		o := &origin{firstPending: mo.firstPending, maxNotAfter: mo.maxNotAfter, rows: make([]row, size)}
-		n.origins[id] = o
+		n.state.origins[id] = o
 		for sequence, r := range mo.rows {
 			*o.at(sequence) = row{sequence, r.notAfter, r.result}
 		}
@@ -437,11 +437,11 @@ func shuffledKeys[K int | uint64 | string, V any](r *rand.Rand, m map[K]V) []K {
 
 // check compares a machine with the model and returns the first difference.
 func (m *model) check(n *Machine) error {
-	if n.Clock() != m.clock || n.version != m.version || n.wallTime != m.wall {
-		return fmt.Errorf("clock %d, version %d, wall %d, want %d, %d, %d", n.Clock(), n.version, n.wallTime, m.clock,
-			m.version, m.wall)
+	if n.Clock() != m.clock || n.state.version != m.version || n.state.wallTime != m.wall {
+		return fmt.Errorf("clock %d, version %d, wall %d, want %d, %d, %d", n.Clock(), n.state.version,
+			n.state.wallTime, m.clock, m.version, m.wall)
 	}
-	if !bytes.Equal(n.removals.record(), m.removals.record()) {
+	if !bytes.Equal(n.state.removals.record(), m.removals.record()) {
 		return errors.New("the removals differ")
 	}
 	for name, mm := range m.maps {
@@ -452,7 +452,7 @@ func (m *model) check(n *Machine) error {
 	if err := m.checkMemory(n); err != nil {
 		return err
 	}
-	for name, table := range n.tables {
+	for name, table := range n.tables.byName {
 		if _, exists := table.Kind(); exists && m.maps[name] == nil {
 			return fmt.Errorf("map %q exists but is not in the model", name)
 		}
@@ -492,7 +492,7 @@ func (mm *modelMap) check(table *Table) error {
 
 func (m *model) checkOrigins(n *Machine) error {
 	live := 0
-	for id, o := range n.origins {
+	for id, o := range n.state.origins {
 		if o.expired(m.clock) {
 			continue
 		}

@@ -227,8 +227,9 @@ func (m *model) checkMemory(n *Machine) error {
 		return fmt.Errorf("account %+v, want %d entries of %d bytes, limit %d, target %d", a, entries, used, m.limit,
 			m.budget.Bytes)
 	}
-	if n.pinned != pinned || n.budget != m.budget {
-		return fmt.Errorf("%d pinned bytes, budget of %v, want %d, %v", n.pinned, n.budget, pinned, m.budget)
+	if n.state.pinned != pinned || n.state.budget != m.budget {
+		return fmt.Errorf("%d pinned bytes, budget of %v, want %d, %v", n.state.pinned, n.state.budget, pinned,
+			m.budget)
 	}
 	return nil
 }

@@ -28,7 +28,8 @@ func TestNextVersionOnAllReplicas(t *testing.T) {
 			restored, err = restoreMachine(snapshotOf(t, restored))
 			must(t, err)
 			a, b := veteran.Account(), restored.Account()
-			if veteran.hash() != restored.hash() || a.Used != b.Used || a.Pinned != b.Pinned || a.Used > a.Limit ||
+			same := veteran.state.hash() == restored.state.hash()
+			if !same || a.Used != b.Used || a.Pinned != b.Pinned || a.Used > a.Limit ||
 				restored.ProtocolVersion() != entry[0] {
 				t.Fatalf("history %d, entry %d of protocol version %d: %+v and %+v", seed, index+1, entry[0], a, b)
 			}

@@ -78,7 +78,7 @@ func TestSetTTLKeepsVersion(t *testing.T) {
 func TestRenewOnlyExtends(t *testing.T) {
 	r := newReplica(t)
 	expect(t, "without a map", r.do(0, renew(100, 100, "due")), command.Applied, 0)
-	if len(r.tables) > 0 {
+	if len(r.tables.byName) > 0 {
 		t.Error("a renewal has created the map")
 	}
 	r.do(0, set("due", "v", explicitTTL(20)), set("expired", "v", explicitTTL(10)), set("later", "v", explicitTTL(500)),
@@ -149,10 +149,10 @@ func TestExpiryOverflowSaturates(t *testing.T) {
 		r.do(hour, setTTL("k", ttl))
 	}
 	r.do(hour, set("l", "v", explicitTTL(math.MaxInt64-hour-1)))
-	if r.Due(math.MaxInt64 - 2) {
+	if r.Planner.Due(math.MaxInt64 - 2) {
 		t.Error("Due found an expired entry before math.MaxInt64")
 	}
-	if !r.Due(math.MaxInt64) {
+	if !r.Planner.Due(math.MaxInt64) {
 		t.Fatal("Due found no expired entry at math.MaxInt64")
 	}
 	r.apply(command.MaxTime, &command.Decisions{Expire: 9})
@@ -165,7 +165,7 @@ func TestWrongMapTypeIsAMismatch(t *testing.T) {
 	r := newReplica(t)
 	r.do(0, set("k", "v", noTTL))
 	other := command.Target{Type: sessions.Type + 1, Name: sessions.Name}
-	before := r.version
+	before := r.state.version
 	for _, o := range []op{
 		command.AppendSet(nil, command.Set, timeout, other, "k", noTTL, []byte("w"), nil),
 		command.AppendDelete(nil, timeout, other, []string{"k"}),
@@ -174,7 +174,7 @@ func TestWrongMapTypeIsAMismatch(t *testing.T) {
 	} {
 		expect(t, "operation with the wrong map type", r.do(0, o), command.MapMismatch, 0)
 	}
-	if r.version != before {
+	if r.state.version != before {
 		t.Error("a mismatch has increased the version")
 	}
 	r.expectEntry("k", "v@1 until 0")
@@ -192,7 +192,7 @@ func TestClearEmptiesOneMap(t *testing.T) {
 	if a := r.Account(); a.Entries != 1 || a.Used != store.Cost(1, 1) {
 		t.Errorf("Account() after Clear = %+v, want 1 entry and its cost", a)
 	}
-	if r.HasExpiringEntries() {
+	if r.Planner.HasExpiringEntries() {
 		t.Error("HasExpiringEntries returned true after Clear")
 	}
 	expect(t, "next version", r.do(0, set("a", "1", noTTL)), command.Applied, 4)
@@ -295,7 +295,7 @@ func TestResetEmptiesMachine(t *testing.T) {
 		}
 		r.expectEntry("k", "v@1 until 1000000007")
 		r.Reset()
-		if r.hash() != empty || r.Index() != 0 || r.Clock() != 0 || r.HasExpiringEntries() || table.Len() != 0 {
+		if r.hash() != empty || r.Index() != 0 || r.Clock() != 0 || r.Planner.HasExpiringEntries() || table.Len() != 0 {
 			t.Error("Reset left some state")
 		}
 		if r.Table(sessions.Name) != table {
@@ -324,7 +324,7 @@ func TestStateDoesNotAliasLogEntry(t *testing.T) {
 	r.expectEntry("key", "value@1 until 6")
 	r.expectEntry("a", "1@2 until 10")
 	r.expectEntry("b", "2@2 until 0")
-	for name := range r.tables {
+	for name := range r.tables.byName {
 		if name != sessions.Name {
 			t.Errorf("the name of a map changed to %q", name)
 		}
@@ -341,8 +341,8 @@ func TestDropLeavesNoTable(t *testing.T) {
 		expect(t, "Drop", r.do(0, command.AppendDrop(nil, timeout, target.Name)), command.Applied, 0)
 	}
 	expect(t, "Drop of a missing map", r.do(0, command.AppendDrop(nil, timeout, "missing")), command.Applied, 0)
-	if len(r.existingTables) > 0 || len(r.tables) > 0 {
-		t.Errorf("%d tables and %d maps are left, want none", len(r.tables), len(r.existingTables))
+	if len(r.state.maps) > 0 || len(r.tables.byName) > 0 {
+		t.Errorf("%d tables and %d maps are left, want none", len(r.tables.byName), len(r.state.maps))
 	}
 }
 
@@ -358,7 +358,7 @@ func TestSetManyIfUnchangedOfOneKeyAllocatesLikeSetIfVersion(t *testing.T) {
 		n := testing.AllocsPerRun(len(ops)-1, func() {
 			reader := command.ReadOps(ops[0])
 			reader.Next(&decoded)
-			r.applyOp(&decoded)
+			r.executor.applyOp(&decoded)
 			ops = ops[1:]
 		})
 		r.expectEntry("k", "loaded@12 until 0")
@@ -375,7 +375,7 @@ func TestSetManyIfUnchangedOfOneKeyAllocatesLikeSetIfVersion(t *testing.T) {
 func TestConditionalStoresRejectAVersionOfAnotherCluster(t *testing.T) {
 	r := newReplica(t)
 	expect(t, "without a map", r.do(1, setManyIfUnchanged(1, "k")), command.Applied, 1)
-	if len(r.tables) > 0 {
+	if len(r.tables.byName) > 0 {
 		t.Error("a rejected store has created the map")
 	}
 	r.do(1, set("l", "v", noTTL), del("k"))

@@ -244,7 +244,7 @@ func runHistory(t *testing.T, h *history, batches int, seen map[command.Code]int
 			t.Fatalf("batch %d, %+v: equal states have different hashes", i, b)
 		}
 		if h.IntN(4) == 0 {
-			veteran.dropExpiredOrigins(veteran.Clock())
+			veteran.state.origins.dropExpired(veteran.Clock())
 			checkDue(t, h, veteran)
 		}
 		if h.IntN(10) == 0 {
@@ -266,7 +266,7 @@ func checkDue(t *testing.T, h *history, m *replica) {
 		now = math.MaxInt64 - h.Int64N(2)
 	}
 	before := m.hash()
-	got, want := m.Due(now), false
+	got, want := m.Planner.Due(now), false
 	if m.hash() != before {
 		t.Fatal("Due changed the state")
 	}

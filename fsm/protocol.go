@@ -7,13 +7,13 @@ import (
 )
 
 // ProtocolVersion returns the protocol version of the last applied log entry. It takes no lock.
-func (m *Machine) ProtocolVersion() uint8 { return uint8(m.publishedProtocol.Load()) }
+func (m *Machine) ProtocolVersion() uint8 { return uint8(m.published.protocolVersion.Load()) }
 
 // ProtocolVersionAndClock atomically returns the protocol version and the applied clock.
 func (m *Machine) ProtocolVersionAndClock() (version uint8, clock int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.protocolVersion, m.clock.Load()
+	return m.state.protocolVersion, m.state.clock
 }
 
 // Downgrade downgrades the state to the given protocol version, if its version is higher. Use it only
@@ -22,24 +22,14 @@ func (m *Machine) ProtocolVersionAndClock() (version uint8, clock int64) {
 func (m *Machine) Downgrade(to uint8) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.setProtocolVersion(min(to, m.protocolVersion))
+	m.setProtocolVersion(min(to, m.state.protocolVersion))
 }
 
-// setProtocolVersion converts the state to another protocol version. All replicas do so at the same log
-// entry, so the result must depend only on the state. The caller holds mu.
 func (m *Machine) setProtocolVersion(to uint8) {
-	if to == m.protocolVersion {
-		return
+	if to != m.state.protocolVersion {
+		m.state.setProtocolVersion(to)
+		m.published.protocolVersion.Store(uint32(to))
 	}
-	for _, t := range m.existingTables {
-		if s := t.current.Load(); s != nil {
-			s.addCost(s.entries.Len() * (surcharge(to) - surcharge(m.protocolVersion)))
-			s.markBusy() // the new cost may put the map over its own limits
-		}
-	}
-	m.limit = max(m.limit, m.used) // raised until the excess is evicted; see adjustLimit
-	m.protocolVersion = to
-	m.publishedProtocol.Store(uint32(to))
 }
 
 // surcharge returns the bytes that a protocol version adds to the [store.Cost] of each entry.
@@ -52,7 +42,7 @@ func surcharge(version uint8) int64 {
 
 // overhead returns the bytes that the protocol version and the map's policy add to each [store.Cost].
 func (s *mapState) overhead() int64 {
-	return surcharge(s.memory.protocolVersion) + policyCost(s.limits.policy)
+	return surcharge(s.state.protocolVersion) + policyCost(s.limits.policy)
 }
 
 // costOf returns the bytes that an entry of the map counts against the memory budget.

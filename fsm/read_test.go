@@ -54,7 +54,7 @@ func TestConcurrentReaders(t *testing.T) {
 	}
 	for i := range batches {
 		var ops []op
-		version := r.version
+		version := r.state.version
 		add := func(o op) { ops = append(ops, o) }
 		for range 4 {
 			version++

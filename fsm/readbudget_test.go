@@ -45,7 +45,7 @@ func TestStaleDecodedValueIsNotCached(t *testing.T) {
 
 func TestReadTableOfZeroBytesIsEmpty(t *testing.T) {
 	r := newReplica(t)
-	r.SetLocalShare(0)
+	r.Balancer.SetLocalShare(0)
 	table := r.Table(sessions.Name)
 	r.do(0, set("k", "v", noTTL))
 	e, v := table.Lookup(sessions.Type, "k")

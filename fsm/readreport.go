@@ -1,15 +1,14 @@
 package fsm
 
 import (
-	"maps"
-	"slices"
+	"sync"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // MarkRead records a read of e, an entry of this map, for the local eviction policy and for the next
-// [Machine.ReadReport].
+// [Reads.Report].
 func (t *Table) MarkRead(e *store.Entry) {
 	e.Hook().MarkRead()
 	if reads := t.readReport.Load(); reads != nil {
@@ -17,15 +16,21 @@ func (t *Table) MarkRead(e *store.Entry) {
 	}
 }
 
-// ReportReads enables or disables the collection of reads for [Machine.ReadReport]. Reads are collected
-// only for maps that may soon need to evict entries.
-func (m *Machine) ReportReads(on bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	nearLimit := m.used > m.limit/2
-	for _, t := range m.existingTables {
-		s := t.current.Load()
-		wanted := on && s != nil && s.policy != nil && (nearLimit || s.nearLimits())
+// Reads carries reads from the followers to the leader, whose eviction policies would otherwise know only its own.
+type Reads struct {
+	mu    *sync.Mutex // the machine's mutex
+	state *state
+}
+
+// Collect enables or disables the collection of reads for [Reads.Report]. Reads are collected only for maps that may
+// soon need to evict entries.
+func (r *Reads) Collect(on bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	nearLimit := r.state.used > r.state.limit/2
+	for _, s := range r.state.maps {
+		t := s.table
+		wanted := on && s.policy != nil && (nearLimit || s.nearLimits())
 		if active := t.readReport.Load() != nil; wanted && !active {
 			t.readReport.Store(new(store.ReadReport))
 		} else if active && !wanted {
@@ -35,25 +40,28 @@ func (m *Machine) ReportReads(on bool) {
 	}
 }
 
+// tables returns the tables of all existing maps.
+func (r *Reads) tables() (all []*Table) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range r.state.maps {
+		all = append(all, s.table)
+	}
+	return all
+}
+
 // nearLimits reports whether the map uses more than half of one of its own limits. Such a map could fill
-// up, and start evicting, before the next call of ReportReads.
+// up, and start evicting, before the next call of Reads.Collect.
 func (s *mapState) nearLimits() bool {
 	return s.entries.Len() > s.limits.entries/2 || s.cost > s.limits.bytes/2
 }
 
-func (m *Machine) listExistingTables() []*Table {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.Collect(maps.Values(m.existingTables))
-}
-
-// ReadReport returns an encoded report, of at most maxBytes bytes, of the entries read since the previous
+// Report returns an encoded report, of at most maxBytes bytes, of the entries read since the previous
 // call. Reads that do not fit are dropped.
-func (m *Machine) ReadReport(maxBytes int) []byte {
-	tables := m.listExistingTables()
+func (r *Reads) Report(maxBytes int) []byte {
 	var report []byte
 	var entries []*store.Entry
-	for _, t := range tables {
+	for _, t := range r.tables() {
 		reads := t.readReport.Load()
 		if reads == nil {
 			continue
@@ -73,17 +81,15 @@ func (m *Machine) ReadReport(maxBytes int) []byte {
 	return report
 }
 
-// AddRemoteReads passes a report from another node's [Machine.ReadReport] to the eviction policies. It
+// AddRemote passes a report from another node's [Reads.Report] to the eviction policies. It
 // returns an error if the report is malformed.
-func (m *Machine) AddRemoteReads(report []byte) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
+func (r *Reads) AddRemote(report []byte) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 	return command.DecodeReadReport(report, func(name []byte, hash uint64, count uint8) {
-		if t := m.tables[string(name)]; t != nil {
-			if s := t.current.Load(); s != nil && s.policy != nil {
-				s.remoteReads.Fit(int(s.entries.Len()))
-				s.remoteReads.Add(hash, count)
-			}
+		if s := r.state.maps[string(name)]; s != nil && s.policy != nil {
+			s.remoteReads.Fit(int(s.entries.Len()))
+			s.remoteReads.Add(hash, count)
 		}
 	})
 }

@@ -42,7 +42,7 @@ func (r *race) applyOps(now int64, ops ...op) {
 // raiseFloors publishes the applied state of the keys from first to last.
 func (r *race) raiseFloors(first, last int) {
 	for i := first; i <= last; i++ {
-		floor := r.version + 1
+		floor := r.state.version + 1
 		if e := r.table.current.Load().find([]byte(r.keys[i])); e != nil {
 			floor = e.Value().Version()
 		}
@@ -110,9 +110,9 @@ func TestReadTableWithConcurrentChanges(t *testing.T) {
 
 	random, now := rand.New(rand.NewPCG(9, 9)), int64(0)
 	for _, change := range []func(){
-		func() { r.SetLocalShare(keys * readSlotCost / 10) },
+		func() { r.Balancer.SetLocalShare(keys * readSlotCost / 10) },
 		func() {
-			r.SetLocalShare(math.MaxInt64)
+			r.Balancer.SetLocalShare(math.MaxInt64)
 			now += 2 * second
 			r.apply(now, &command.Decisions{Expire: math.MaxInt32})
 		},
@@ -123,7 +123,7 @@ func TestReadTableWithConcurrentChanges(t *testing.T) {
 			batch := batchOf(2, 1, 1, now, del(r.keys[:keys/2]...), set(r.keys[keys-1], "w", noTTL))
 			leader.onResults = r.onResults
 			must(t, leader.Apply(r.Index()+1, entryOf(now, 0, nil, batch)))
-			r.Adopt(&Builder{machine: leader})
+			r.Adopt(builderOf(leader))
 		},
 	} {
 		r.fill(now)

@@ -56,7 +56,7 @@ func appendHeader(b []byte, index uint64, clock, wallTime int64, version uint64,
 	return append(binary.BigEndian.AppendUint64(b, uint64(budget.PinnedLimit)), budget.Member...)
 }
 
-func appendMap(b []byte, s *mapState, name string) []byte {
+func appendMap(b []byte, s *mapContents, name string) []byte {
 	b = binary.BigEndian.AppendUint64(append(b, recordMap), uint64(s.mapType))
 	b = append(b, byte(boolToBit(s.ttl.declared)|boolToBit(s.declared)<<1)|s.encoding<<encodingShift)
 	b = binary.BigEndian.AppendUint64(b, uint64(s.ttl.nanoseconds))

@@ -77,58 +77,61 @@ func (r Registration) isDeclared() bool {
 	return !r.Declared.IsEmpty() || r.revision != command.Revision{}
 }
 
-// registry holds the registrations. Writers hold both its mutex and the machine's, so readers need
-// either, and do not have to wait for the log entry that is being applied.
-type registry struct {
+// A Registry maintains the registrations in the state, and the options of maps that follow from them.
+type Registry struct {
+	// Writers of state.registrations hold both mutexes, so readers need either, and do not have to wait for the log
+	// entry that is being applied.
 	mu      sync.RWMutex
-	byID    map[MapID]Registration
-	changes atomic.Uint64 // not replicated
+	stateMu *sync.Mutex // the machine's mutex
+	state   *state
+	changes atomic.Uint64
 }
 
-func (r *registry) update(f func()) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+// update calls f, which changes the registrations. The caller holds the machine's mutex.
+func (reg *Registry) update(f func()) {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
 	f()
-	r.changes.Add(1)
+	reg.changes.Add(1)
 }
 
 // Registration returns the registration of a map, or the zero value if it has none.
-func (m *Machine) Registration(id MapID) Registration {
-	m.registry.mu.RLock()
-	defer m.registry.mu.RUnlock()
-	return m.registry.byID[id]
+func (reg *Registry) Registration(id MapID) Registration {
+	reg.mu.RLock()
+	defer reg.mu.RUnlock()
+	return reg.state.registrations[id]
 }
 
 // Registrations returns all registrations.
-func (m *Machine) Registrations() map[MapID]Registration {
-	m.registry.mu.RLock()
-	defer m.registry.mu.RUnlock()
-	return maps.Clone(m.registry.byID)
+func (reg *Registry) Registrations() map[MapID]Registration {
+	reg.mu.RLock()
+	defer reg.mu.RUnlock()
+	return maps.Clone(reg.state.registrations)
 }
 
-// RegistryChanges returns a counter that increases whenever a registration may have changed.
-func (m *Machine) RegistryChanges() uint64 { return m.registry.changes.Load() }
+// Changes returns a counter that increases whenever a registration may have changed.
+func (reg *Registry) Changes() uint64 { return reg.changes.Load() }
 
 // OptionsAt atomically returns a map's effective options and the last applied log index.
-func (m *Machine) OptionsAt(id MapID) (options command.OptionSet, index uint64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.registry.byID[id].Options(), m.index
+func (reg *Registry) OptionsAt(id MapID) (options command.OptionSet, index uint64) {
+	reg.stateMu.Lock()
+	defer reg.stateMu.Unlock()
+	return reg.state.registrations[id].Options(), reg.state.index
 }
 
 func idOf(op *command.Op) MapID { return MapID{string(op.Map), op.Type} }
 
 // stateOf returns the state of a map, or nil if it does not exist with that type.
-func (m *Machine) stateOf(id MapID) *mapState {
-	if t := m.existingTables[id.Name]; t != nil && t.Is(id.Type) {
-		return t.current.Load()
+func (reg *Registry) stateOf(id MapID) *mapState {
+	if s := reg.state.maps[id.Name]; s != nil && s.mapType == id.Type {
+		return s
 	}
 	return nil
 }
 
-// storeRegistration stores r, after deriving its declared options from its registrants, and applies the
+// store stores r, after deriving its declared options from its registrants, and applies the
 // options to the map. It deletes a registration that is no longer needed.
-func (m *Machine) storeRegistration(id MapID, r Registration) {
+func (reg *Registry) store(id MapID, r Registration) {
 	if len(r.Registrants) > 0 {
 		declared := r.DeclaredBy(func(command.Process) bool { return true })
 		for f := range declared {
@@ -139,15 +142,15 @@ func (m *Machine) storeRegistration(id MapID, r Registration) {
 		r.Declared = declared
 	}
 	r.HadOptions = r.HadOptions || !r.Options().IsEmpty()
-	s := m.stateOf(id)
+	s := reg.stateOf(id)
 	if s != nil {
 		s.setOptions(r)
 	}
-	m.registry.update(func() {
+	reg.update(func() {
 		if len(r.Registrants) > 0 || r.revision != (command.Revision{}) || s != nil && r.HadOptions {
-			m.registry.byID[id] = r
+			reg.state.registrations[id] = r
 		} else {
-			delete(m.registry.byID, id)
+			delete(reg.state.registrations, id)
 		}
 	})
 }
@@ -166,9 +169,9 @@ func (s *mapState) setOptions(r Registration) {
 // register applies a Register operation. It replaces any earlier declaration by the same member or the same
 // process in one step, so that the map's options do not change when a node restarts or rejoins with the
 // same options.
-func (m *Machine) register(op *command.Op) command.Result {
+func (reg *Registry) register(op *command.Op) command.Result {
 	id, next := idOf(op), Registrant{Declaration: op.Declaration()}
-	r := m.registry.byID[id]
+	r := reg.state.registrations[id]
 	var previous Registrant
 	var others []Registrant
 	var last uint64
@@ -191,19 +194,19 @@ func (m *Machine) register(op *command.Op) command.Result {
 		}
 	}
 	r.Registrants = append(others, next)
-	m.storeRegistration(id, r)
+	reg.store(id, r)
 	return command.Result{Code: command.Applied}
 }
 
 // retire applies a Retire operation, which removes the listed processes from all registrations.
-func (m *Machine) retire(op *command.Op) command.Result {
+func (reg *Registry) retire(op *command.Op) command.Result {
 	retired := make(map[command.Process]bool)
 	for p := range op.Processes() {
 		retired[p] = true
 	}
 	isRetired := func(p Registrant) bool { return retired[p.Process] }
 	var ids []MapID
-	for id, r := range m.registry.byID {
+	for id, r := range reg.state.registrations {
 		if slices.ContainsFunc(r.Registrants, isRetired) {
 			ids = append(ids, id)
 		}
@@ -212,47 +215,47 @@ func (m *Machine) retire(op *command.Op) command.Result {
 	// updated here.
 	sort.Slice(ids, func(i, j int) bool { return ids[i].Name < ids[j].Name })
 	for _, id := range ids {
-		r := m.registry.byID[id]
+		r := reg.state.registrations[id]
 		r.Registrants = slices.DeleteFunc(slices.Clone(r.Registrants), isRetired)
-		m.storeRegistration(id, r)
+		reg.store(id, r)
 	}
 	return command.Result{Code: command.Applied}
 }
 
 // override applies an Override operation, which adds to the map's overrides, or removes all if it has no options.
-func (m *Machine) override(op *command.Op) command.Result {
+func (reg *Registry) override(op *command.Op) command.Result {
 	id := idOf(op)
-	if m.stateOf(id) == nil {
+	if reg.stateOf(id) == nil {
 		return command.Result{Code: command.ConditionFailed}
 	}
-	r := m.registry.byID[id]
+	r := reg.state.registrations[id]
 	if options, _ := op.OptionSet(); options.IsEmpty() {
 		r.Overrides = options
 	} else {
 		r.Overrides = r.Overrides.With(options.List()...)
 	}
-	m.storeRegistration(id, r)
+	reg.store(id, r)
 	return command.Result{Code: command.Applied}
 }
 
 // setOptions applies a SetOptions operation. It ignores one with an older revision of the same cluster, so
 // that a lagging node cannot reinstate earlier options.
-func (m *Machine) setOptions(op *command.Op) command.Result {
+func (reg *Registry) setOptions(op *command.Op) command.Result {
 	id := idOf(op)
-	r := m.registry.byID[id]
+	r := reg.state.registrations[id]
 	if options, at := op.OptionSet(); at.Cluster != r.revision.Cluster || at.Index >= r.revision.Index {
 		r.Declared, r.revision = options, at
-		m.storeRegistration(id, r)
+		reg.store(id, r)
 	}
 	return command.Result{Code: command.Applied}
 }
 
-// dropRegistrations removes the overrides of a dropped map. It keeps the registrants and the options that
+// dropMap removes the overrides of a dropped map. It keeps the registrants and the options that
 // they declare, because those processes still have the map open.
-func (m *Machine) dropRegistrations(name string) {
-	for id, r := range m.registry.byID {
+func (reg *Registry) dropMap(name string) {
+	for id, r := range reg.state.registrations {
 		if id.Name == name { // in any order: at most one of them belongs to an existing map
-			m.storeRegistration(id, Registration{Registrants: r.Registrants})
+			reg.store(id, Registration{Registrants: r.Registrants})
 		}
 	}
 }
@@ -290,17 +293,17 @@ func (b *Builder) readRegistration(record []byte) error {
 	if c.Err != nil {
 		return malformed("registration of map %q: %v", id.Name, c.Err)
 	}
-	if _, ok := b.machine.registry.byID[id]; ok || flags > 1 || n > maxRegistrants || len(c.Rest) > 0 {
+	if _, ok := b.state.registrations[id]; ok || flags > 1 || n > maxRegistrants || len(c.Rest) > 0 {
 		return malformed("invalid or duplicate registration of map %q with %d processes", id.Name, n)
 	}
-	b.machine.registry.byID[id] = r
+	b.state.registrations[id] = r
 	b.overhead += int64(cap(r.Registrants)) * int64(unsafe.Sizeof(Registrant{}))
 	return nil
 }
 
-func (m *Machine) hashRegistry() (sum uint64) {
+func (st *state) hashRegistry() (sum uint64) {
 	var record []byte
-	for id, r := range m.registry.byID {
+	for id, r := range st.registrations {
 		record = appendRegistration(record[:0], id, r)
 		sum += xxhash.Sum64(record)
 	}

@@ -111,7 +111,7 @@ func TestRegistrantsAreBounded(t *testing.T) {
 		ops = append(ops, registerLimit(process(fmt.Sprint(i), i), 0))
 	}
 	expect(t, "one process too many", r.do(1, ops...)[maxRegistrants:], command.TooLarge, 0)
-	if n := len(r.Registration(sessionsID).Registrants); n != maxRegistrants {
+	if n := len(r.Registry.Registration(sessionsID).Registrants); n != maxRegistrants {
 		t.Errorf("%d registrants, want %d", n, maxRegistrants)
 	}
 }

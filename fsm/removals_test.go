@@ -64,7 +64,7 @@ func TestSetManyIfUnchangedDoesNotRecreateDroppedMap(t *testing.T) {
 	r := newReplica(t)
 	r.do(1, set("k", "v", noTTL), command.AppendDrop(nil, timeout, sessions.Name))
 	expect(t, "the store", r.do(1, setIfUnchanged("k", 0, 1, "found")), command.Applied, 1)
-	if len(r.tables) > 0 {
+	if len(r.tables.byName) > 0 {
 		t.Error("the map exists again")
 	}
 }

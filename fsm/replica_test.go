@@ -30,7 +30,7 @@ func newReplica(t testing.TB) *replica {
 	r := &replica{t: t}
 	r.Machine = New(func(_, _ uint64, results []command.Result, _ int64) {
 		r.delivered = append(r.delivered, results...)
-		if err := r.memoryAccount.invariants(r.tables); err != nil {
+		if err := r.state.invariants(); err != nil {
 			t.Errorf("in the middle of a log entry: %v", err)
 		}
 	})
@@ -173,17 +173,23 @@ func barrier() op { return command.AppendBarrier(nil, timeout) }
 func (m *Machine) invariants() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for name, table := range m.tables {
-		if s := table.current.Load(); s != nil {
-			if err := s.invariants(); err != nil {
-				return fmt.Errorf("map %q: %w", name, err)
-			}
+	for name, table := range m.tables.byName {
+		if table.current.Load() != m.state.maps[name] {
+			return fmt.Errorf("the table of %q shows another map than the state holds", name)
 		}
 	}
-	if err := errors.Join(m.memoryAccount.invariants(m.tables), m.worklist.invariants(m.tables)); err != nil {
+	for name, s := range m.state.maps {
+		if s.table != m.tables.byName[name] || s.state != m.state || s.worklist != m.worklist {
+			return fmt.Errorf("map %q is not attached to this machine", name)
+		}
+		if err := s.invariants(); err != nil {
+			return fmt.Errorf("map %q: %w", name, err)
+		}
+	}
+	if err := errors.Join(m.state.invariants(), m.worklist.invariants(m.state.maps)); err != nil {
 		return err
 	}
-	for id, o := range m.origins {
+	for id, o := range m.state.origins {
 		if n := len(o.rows); n&(n-1) != 0 || n > command.MaxWindow {
 			return fmt.Errorf("origin %d: the ring has %d rows", id, n)
 		}
@@ -201,13 +207,9 @@ func (m *Machine) invariants() error {
 }
 
 // invariants checks that the worklist contains every map that needs maintenance, and no cleared map.
-func (w *worklist) invariants(tables map[string]*Table) error {
+func (w *worklist) invariants(maps map[string]*mapState) error {
 	expiring, evictable := 0, 0
-	for name, table := range tables {
-		s := table.current.Load()
-		if s == nil {
-			continue
-		}
+	for name, s := range maps {
 		s.entries.Each(func(e *store.Entry) { expiring += int(boolToBit(e.Value().Expiry() != 0)) })
 		if s.heapPos > 0 {
 			evictable++
@@ -217,27 +219,24 @@ func (w *worklist) invariants(tables map[string]*Table) error {
 			return fmt.Errorf("map %q: evictable: %v, busy: %v", name, s.heapPos > 0, s.busy)
 		}
 	}
-	if w.expiryQueue.Len() != expiring || len(w.evictable) != evictable {
+	if w.expiries.Len() != expiring || len(w.evictable) != evictable {
 		return fmt.Errorf("%d expiring entries and %d evictable maps, want %d and %d",
-			w.expiryQueue.Len(), len(w.evictable), expiring, evictable)
+			w.expiries.Len(), len(w.evictable), expiring, evictable)
 	}
 	return nil
 }
 
-func (a *memoryAccount) invariants(tables map[string]*Table) error {
+// invariants compares the memory account with the maps.
+func (st *state) invariants() error {
 	var used, pinned, entries int64
-	for _, table := range tables {
-		if s := table.current.Load(); s != nil {
-			used += s.cost
-			entries += s.entries.Len()
-			if s.policy == nil {
-				pinned += s.cost
-			}
-			if s.memory != a {
-				return errors.New("a map is in another account")
-			}
+	for _, s := range st.maps {
+		used += s.cost
+		entries += s.entries.Len()
+		if s.policy == nil {
+			pinned += s.cost
 		}
 	}
+	a := &st.memoryAccount
 	if a.entries != entries || a.used != used || a.pinned != pinned || used > a.limit || a.limit < a.target {
 		return fmt.Errorf("%d entries, %d bytes are used and %d are pinned, the counters say %d, %d and %d; limit "+
 			"%d, target %d",

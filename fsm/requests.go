@@ -2,6 +2,46 @@ package fsm
 
 import "github.com/inelpandzic/imdgo/internal/encoding/command"
 
+// origins holds the origins by their IDs.
+type origins map[uint64]*origin
+
+// prepare returns the origin of a batch, with room for its results. It deletes expired origins if that one is new.
+func (all origins) prepare(batch *command.Batch, clock int64) *origin {
+	o := all[batch.Origin]
+	if o == nil {
+		all.dropExpired(clock)
+		o = new(origin)
+		all[batch.Origin] = o
+	}
+	o.prepare(batch, clock)
+	return o
+}
+
+func (all origins) dropExpired(clock int64) {
+	for id, o := range all {
+		if o.expired(clock) {
+			delete(all, id)
+		}
+	}
+}
+
+// results implements [Machine.RetainedResults].
+func (all origins) results(id, first uint64, count int, clock int64) ([]command.Result, bool) {
+	o := all[id]
+	if o == nil || len(o.rows) == 0 {
+		return nil, false
+	}
+	results := make([]command.Result, count)
+	for i := range results {
+		r, ok := o.find(first+uint64(i), clock)
+		if !ok {
+			return nil, false
+		}
+		results[i] = r
+	}
+	return results, true
+}
+
 // origin holds the results of the requests from one origin. An origin is a node that submits writes; a node
 // that restarts or rejoins becomes a new origin. The machine keeps the results so that it applies a resent
 // request only once.

@@ -1,9 +1,63 @@
 package fsm
 
 import (
+	"sync/atomic"
+
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/store"
 )
+
+// A limiter keeps the entries within the memory limit, and within the limits of their maps. It removes expired
+// entries, evicts the victims that the leader has listed, and defers or rejects the writes that still do not fit.
+// The machine's mutex guards it.
+type limiter struct {
+	state    *state
+	worklist *worklist
+
+	// The leader's decisions for the current log entry.
+	logIndex uint64
+	deferral command.Deferral // which operations may be deferred
+	victims  victims
+
+	// These fields are local to a node. No result depends on them.
+	byteGrowth  *growthEstimate
+	demand      Demand // memory that recent operations lacked
+	expirations atomic.Uint64
+}
+
+// setBudget applies a budget that the leader has logged.
+func (l *limiter) setBudget(b command.Budget) {
+	if targetOf(b) > l.state.target {
+		l.demand.Since = 0
+	}
+	l.state.setBudget(b)
+}
+
+// startLogEntry removes the expired entries that the leader asks for, and keeps its other decisions for the
+// operations of the log entry at index.
+func (l *limiter) startLogEntry(index uint64, d *command.Decisions) error {
+	l.logIndex = index
+	l.deferral = d.Defer
+	for remaining := d.Expire; remaining > 0; {
+		n := l.expireNext(nil)
+		if n == 0 {
+			break
+		}
+		remaining -= n
+	}
+	return l.victims.read(l.state.maps, &d.Victims)
+}
+
+// finishLogEntry removes entries that exceed lowered limits, and discards the unused victims.
+func (l *limiter) finishLogEntry() {
+	l.shrink(nil)
+	l.state.adjustLimit()
+	for _, s := range l.worklist.busy {
+		l.shrink(s)
+	}
+	l.victims.discard()
+	l.byteGrowth.update()
+}
 
 // reserve frees enough memory for an operation. It first removes expired entries, earliest first, and then
 // evicts as many as necessary of the victims that the leader listed in the log entry. It never removes the
@@ -12,43 +66,43 @@ import (
 //
 // The result depends only on the state and the log. If it is not command.Applied, the operation must not be
 // performed, but removed entries stay removed.
-func (m *Machine) reserve(s *mapState, g growth, overwritten []*store.Entry) command.Code {
-	m.byteGrowth.actualGrowth += max(g.bytes, 0)
+func (l *limiter) reserve(s *mapState, g growth, overwritten []*store.Entry) command.Code {
+	l.byteGrowth.actualGrowth += max(g.bytes, 0)
 	s.byteGrowth.actualGrowth += max(g.bytes, 0)
 	s.entryGrowth.actualGrowth += g.entries
-	if m.fitsAllLimits(s, g) {
+	if l.fitsAllLimits(s, g) {
 		return command.Applied
 	}
 	essential := s.limits.policy == command.Essential
-	if g.writtenBytes > m.limit && !essential && m.deferral&command.DeferRejection == 0 ||
+	if g.writtenBytes > l.state.limit && !essential && l.deferral&command.DeferRejection == 0 ||
 		g.writtenBytes > s.limits.bytes || g.writtenEntries > s.limits.entries {
 		return command.TooLarge // it would not fit even if all other entries were removed
 	}
 	entries, bytes := s.entries.Len(), s.cost
-	for !s.fits(g) && (s.policy == nil || !s.hasShrunkBy(g, entries, bytes)) && m.expireNext(s) > 0 {
+	for !s.fits(g) && (s.policy == nil || !s.hasShrunkBy(g, entries, bytes)) && l.expireNext(s) > 0 {
 	}
-	for !(m.fits(g) && m.fitsPinnedLimit(s, g)) && m.expireNext(nil) > 0 {
+	for !(l.fits(g) && l.fitsPinnedLimit(s, g)) && l.expireNext(nil) > 0 {
 	}
-	if !essential && m.deferIfNeeded(s, g) { // never defer an Essential map: its write may raise the limit
+	if !essential && l.deferIfNeeded(s, g) { // never defer an Essential map: its write may raise the limit
 		return command.Deferred
 	}
-	if m.isFull(s, g) {
+	if l.isFull(s, g) {
 		if essential && s.fits(g) {
-			m.limit = m.used + g.bytes // raised until other entries are evicted; see adjustLimit
+			l.state.limit = l.state.used + g.bytes // raised until other entries are evicted; see adjustLimit
 			return command.Applied
 		}
-		s.rejected = rejectedWrite{g, m.clock.Load()}
+		s.rejected = rejectedWrite{g, l.state.clock}
 		return command.OutOfMemory
 	}
 	for !s.fits(g) && !s.hasShrunkBy(g, entries, bytes) {
-		if !m.victims.evictNext(m, s, overwritten) {
-			m.byteGrowth.underestimated, s.byteGrowth.underestimated, s.entryGrowth.underestimated = true, true, true
+		if !l.victims.evictNext(s, overwritten) {
+			l.byteGrowth.underestimated, s.byteGrowth.underestimated, s.entryGrowth.underestimated = true, true, true
 			return command.Retry
 		}
 	}
-	for !m.fits(g) {
-		if !m.victims.evictNext(m, nil, overwritten) {
-			m.byteGrowth.underestimated = true
+	for !l.fits(g) {
+		if !l.victims.evictNext(nil, overwritten) {
+			l.byteGrowth.underestimated = true
 			return command.Retry
 		}
 	}
@@ -56,16 +110,16 @@ func (m *Machine) reserve(s *mapState, g growth, overwritten []*store.Entry) com
 }
 
 // fitsAllLimits reports whether an operation fits without removing any entry.
-func (m *Machine) fitsAllLimits(s *mapState, g growth) bool {
-	return s.fits(g) && m.fits(g) && m.fitsPinnedLimit(s, g)
+func (l *limiter) fitsAllLimits(s *mapState, g growth) bool {
+	return s.fits(g) && l.fits(g) && l.fitsPinnedLimit(s, g)
 }
 
 // isFull reports whether an operation cannot succeed even if every evictable entry is evicted.
-func (m *Machine) isFull(s *mapState, g growth) bool {
+func (l *limiter) isFull(s *mapState, g growth) bool {
 	if s.policy == nil {
-		return !s.fits(g) || !m.fitsPinnedLimit(s, g) || g.bytes > 0 && m.pinned+g.bytes > m.limit
+		return !s.fits(g) || !l.fitsPinnedLimit(s, g) || g.bytes > 0 && l.state.pinned+g.bytes > l.state.limit
 	}
-	return g.bytes > 0 && m.pinned+g.writtenBytes > m.limit
+	return g.bytes > 0 && l.state.pinned+g.writtenBytes > l.state.limit
 }
 
 // rejectedWrite is the last write to a map that returned command.OutOfMemory. It is used only for diagnostics,
@@ -75,30 +129,16 @@ type rejectedWrite struct {
 	at int64 // cluster time of the rejection
 }
 
-// FullMaps returns the names of the maps that rejected a write with [command.OutOfMemory] at or after
-// the cluster time since, and would still reject it.
-func (m *Machine) FullMaps(since int64) (names []string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for _, t := range m.existingTables {
-		s := t.current.Load()
-		if s.rejected.at >= since && m.isFull(s, s.rejected.growth) && !command.IsInternal(t.name) {
-			names = append(names, t.name)
-		}
-	}
-	return names
-}
-
 // fits reports whether the memory budget allows the growth.
-func (m *Machine) fits(g growth) bool {
-	return g.bytes <= 0 || m.used+g.bytes <= m.limit
+func (l *limiter) fits(g growth) bool {
+	return g.bytes <= 0 || l.state.used+g.bytes <= l.state.limit
 }
 
 // fitsPinnedLimit reports whether the limit on pinned (never evicted) entries allows the growth. That limit
 // is the budget's PinnedLimit, and does not apply to Essential maps.
-func (m *Machine) fitsPinnedLimit(s *mapState, g growth) bool {
-	return g.bytes <= 0 || m.budget.PinnedLimit == 0 || s.policy != nil || s.limits.policy == command.Essential ||
-		m.pinned+g.bytes <= m.budget.PinnedLimit
+func (l *limiter) fitsPinnedLimit(s *mapState, g growth) bool {
+	return g.bytes <= 0 || l.state.budget.PinnedLimit == 0 || s.policy != nil || s.limits.policy == command.Essential ||
+		l.state.pinned+g.bytes <= l.state.budget.PinnedLimit
 }
 
 // fits reports whether the map's own limits allow the growth.
@@ -115,14 +155,10 @@ func (s *mapState) hasShrunkBy(g growth, entries, bytes int64) bool {
 }
 
 // read decodes the victims that a log entry lists. The decoded lists point into the log entry's buffer.
-func (v *victims) read(m *Machine, encoded *command.Victims) error {
+func (v *victims) read(maps map[string]*mapState, encoded *command.Victims) error {
 	v.runs, v.next = v.runs[:0], 0
 	return encoded.Runs(func(name []byte, list command.VictimList) {
-		t := m.tables[string(name)]
-		if t == nil {
-			return
-		}
-		s := t.current.Load()
+		s := maps[string(name)]
 		if s == nil {
 			return
 		}
@@ -138,10 +174,10 @@ func (v *victims) read(m *Machine, encoded *command.Victims) error {
 
 // evictNext evicts the next victim of a map, or of any map if s is nil. It returns false if there
 // is none.
-func (v *victims) evictNext(m *Machine, s *mapState, overwritten []*store.Entry) bool {
+func (v *victims) evictNext(s *mapState, overwritten []*store.Entry) bool {
 	if s == nil {
 		for ; v.next < len(v.runs); v.next++ {
-			if v.runs[v.next].evictNext(m, overwritten) {
+			if v.evictFrom(&v.runs[v.next], overwritten) {
 				return true
 			}
 		}
@@ -149,7 +185,7 @@ func (v *victims) evictNext(m *Machine, s *mapState, overwritten []*store.Entry)
 	}
 	for s.victimRuns.first != 0 {
 		r := &v.runs[s.victimRuns.first-1]
-		if r.evictNext(m, overwritten) {
+		if v.evictFrom(r, overwritten) {
 			s.table.removalCounts.evictedByMapLimits.Add(1)
 			return true
 		}
@@ -158,14 +194,15 @@ func (v *victims) evictNext(m *Machine, s *mapState, overwritten []*store.Entry)
 	return false
 }
 
-func (r *victimRun) evictNext(m *Machine, overwritten []*store.Entry) bool {
+// evictFrom evicts the next victim of a run. It returns false if there is none.
+func (v *victims) evictFrom(r *victimRun, overwritten []*store.Entry) bool {
 	for {
 		key, version, ok := r.list.Next()
 		if !ok {
 			return false
 		}
 		if r.owner.evict(key, version, overwritten) {
-			m.evictions.Add(1)
+			v.evictions.Add(1)
 			r.owner.table.removalCounts.evicted.Add(1)
 			return true
 		}
@@ -174,38 +211,41 @@ func (r *victimRun) evictNext(m *Machine, overwritten []*store.Entry) bool {
 
 // expireNext removes the earliest expired entries of s, or of all maps if s is nil. It returns the number
 // removed, which is 0 if none has expired.
-func (m *Machine) expireNext(s *mapState) (n int) {
+func (l *limiter) expireNext(s *mapState) (n int) {
 	if s == nil {
-		n = m.expiryQueue.ExpireNext(m.appliedTime)
+		n = l.worklist.expiries.ExpireNext(l.state.clock)
 	} else {
-		n = s.entries.ExpireNext(m.appliedTime)
+		n = s.entries.ExpireNext(l.state.clock)
 	}
-	m.expirations.Add(uint64(n))
+	l.expirations.Add(uint64(n))
 	return n
 }
 
 // shrink removes expired entries, and then victims, until s is within its limits or, if s is nil, the
 // machine is within its target. It stops after about maxShrinkEntries; later log entries remove the rest.
-func (v *victims) shrink(m *Machine, s *mapState) {
-	for n := 0; n < maxShrinkEntries && (s == nil && m.used > m.target || s != nil && s.needsShrinking()); n++ {
-		if expired := m.expireNext(s); expired > 0 {
+func (l *limiter) shrink(s *mapState) {
+	for n := 0; n < maxShrinkEntries && l.needsShrinking(s); n++ {
+		if expired := l.expireNext(s); expired > 0 {
 			n += expired - 1
-		} else if !v.evictNext(m, s, nil) {
+		} else if !l.victims.evictNext(s, nil) {
 			return
 		}
 	}
 }
 
-// finish removes entries that exceed lowered limits, and discards the unused victims.
-func (v *victims) finish(m *Machine) {
-	v.shrink(m, nil)
-	m.adjustLimit()
-	for _, s := range m.busy {
-		v.shrink(m, s)
-	}
+// discard discards the unused victims.
+func (v *victims) discard() {
 	for i := range v.runs {
 		v.runs[i].owner.victimRuns = runRange{}
 	}
 	clear(v.runs) // the runs point into the log entry
 	v.runs = v.runs[:0]
+}
+
+// needsShrinking reports whether s exceeds a lowered limit or, if s is nil, the state exceeds its target.
+func (l *limiter) needsShrinking(s *mapState) bool {
+	if s == nil {
+		return l.state.used > l.state.target
+	}
+	return s.needsShrinking()
 }

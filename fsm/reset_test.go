@@ -35,7 +35,7 @@ func TestRemovedEntriesAreGarbageCollected(t *testing.T) {
 			}
 			for r.Account().Entries > 0 {
 				d.Victims.Reset()
-				r.AddVictims(&d.Victims, 0)
+				r.Planner.AddVictims(&d.Victims, 0)
 				if err := r.Apply(r.Index()+1, entryOf(second, 0, &d)); err != nil {
 					r.t.Fatal(err)
 				}
@@ -61,11 +61,11 @@ func TestRemovedEntriesAreGarbageCollected(t *testing.T) {
 				Limit:   command.Budget{Member: "m", Bytes: r.Account().Used},
 				Victims: command.Victims{MaxBytes: 1 << 20},
 			}
-			r.AddVictims(&d.Victims, 1<<10)
+			r.Planner.AddVictims(&d.Victims, 1<<10)
 			if err := r.Apply(r.Index()+1, entryOf(second, 0, &d)); err != nil {
 				t.Fatal(err)
 			}
-			r.ReportReads(true)
+			r.Reads.Collect(true)
 			entries := readAll(table, keys)
 			remove(r, keys)
 			if a := r.Account(); a.Entries != 0 || a.Used != 0 || r.Local.Used() != 0 {
@@ -89,8 +89,8 @@ func TestRemovedEntriesAreGarbageCollected(t *testing.T) {
 // drainReadReport sends the read reports, as a node does a few times a second. Until then the
 // report may contain removed entries. Each keeps only itself in memory.
 func drainReadReport(r *replica) {
-	r.ReadReport(command.MaxReadReport)
-	r.ReadReport(command.MaxReadReport)
+	r.Reads.Report(command.MaxReadReport)
+	r.Reads.Report(command.MaxReadReport)
 }
 
 // readAll reads and decodes the entries of the keys.

@@ -35,8 +35,8 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 				e, v := table.Lookup(sessions.Type, benchKey(i))
 				admit(table, e, v, new([size + size/2]byte), store.AllocSize(size+size/2))
 			}
-			m.clear(table, s)
-			m.finishMaps() // as after every log entry
+			m.executor.clear(s)
+			m.worklist.finishMaps() // as after every log entry
 			s = table.current.Load()
 			for i := range n / 2 {
 				s.put(nil, []byte(benchKey(i)), data, nil, store.Header{Version: 1})
@@ -46,8 +46,7 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m, data := New(nil), make([]byte, size)
 			empty := footprint.Heap()
-			s := m.newMap(sessions.Type, declaredTTL{}, noLimits)
-			m.table([]byte(sessions.Name)).setState(s)
+			s := m.tables.createMap(sessions.Name, sessions.Type, mapOptions{limits: noLimits})
 			for i := range n {
 				s.put(nil, []byte(benchKey(i)), data, nil, store.Header{Version: 1})
 			}

@@ -33,7 +33,7 @@ func eachShop(t *testing.T, test func(*testing.T, *shop)) {
 					[]command.Option{{Field: command.FieldPolicy, Value: uint64(policy)}}))
 			}
 			s.write(put(mapNamed("products"), "0", 1))
-			s.apply(&command.Decisions{Limit: command.Budget{Member: "n1", Bytes: shopEntries * s.leader.used}})
+			s.apply(&command.Decisions{Limit: command.Budget{Member: "n1", Bytes: shopEntries * s.leader.state.used}})
 			test(t, s)
 		})
 	}
@@ -55,7 +55,7 @@ func (s *shop) write(ops ...op) {
 		var d command.Decisions
 		sequence := (s.leader.Index() + 1) * 64
 		batch := batchOf(1, sequence, sequence, 1, ops...)
-		s.leader.AddVictims(&d.Victims, int64(len(batch.Ops)))
+		s.leader.Planner.AddVictims(&d.Victims, int64(len(batch.Ops)))
 		s.apply(&d, batch)
 		var retry []op
 		for i, r := range s.results {
@@ -87,7 +87,7 @@ func (s *shop) receipt(name string) op {
 // returns the misses per 1,000 reads.
 func (s *shop) serve(m *Machine, reads int) (misses int) {
 	for range reads / 20 {
-		s.follower.ReportReads(true)
+		s.follower.Reads.Collect(true)
 		var ops []op
 		for range 20 {
 			if key := strconv.FormatUint(s.popular.Uint64(), 10); !s.read(m, key) {
@@ -96,7 +96,7 @@ func (s *shop) serve(m *Machine, reads int) (misses int) {
 			}
 			ops = append(ops, s.receipt("receipts"))
 		}
-		must(s.t, s.leader.AddRemoteReads(s.follower.ReadReport(command.MaxReadReport)))
+		must(s.t, s.leader.Reads.AddRemote(s.follower.Reads.Report(command.MaxReadReport)))
 		s.write(ops...)
 	}
 	return 1000 * misses / reads

@@ -83,12 +83,12 @@ func (h *TagHistory) record() []byte {
 
 func (b *Builder) readTagHistory(r []byte) error {
 	h := TagHistory{latest: binary.BigEndian.Uint64(r)}
-	if r = r[8:]; h.latest > b.machine.version || len(r)/8 > maxTagRecords+maxTagRecords/8 {
+	if r = r[8:]; h.latest > b.state.version || len(r)/8 > maxTagRecords+maxTagRecords/8 {
 		return malformed("invalid tag history: %d tags, last version %d", len(r)/8, h.latest)
 	}
 	for r := range slices.Chunk(r, 8) {
 		h.records = append(h.records, tagRecord{binary.BigEndian.Uint32(r), binary.BigEndian.Uint32(r[4:])})
 	}
-	b.machine.tagHistory = h
+	b.state.tagHistory = h
 	return nil
 }

@@ -59,7 +59,7 @@ func (m tagModel) step(r *replica, random *rand.Rand, now int64) (lossy bool) {
 		r.do(now, setTagged(target, key, explicitTTL(int64(random.IntN(2))*500), tags...))
 		m[id] = tags
 	case n < 1600:
-		_, old := r.find(r.stateOf(target.Name), []byte(key))
+		_, old := r.stateOf(target.Name).findLive([]byte(key))
 		if r.do(now, incrementTagged(target, key, tags...)); old == nil {
 			m[id] = tags
 		}
@@ -77,10 +77,10 @@ func (m tagModel) step(r *replica, random *rand.Rand, now int64) (lossy bool) {
 		r.apply(now, &command.Decisions{Expire: 10})
 		return true
 	case n < 1994: // a limit that evicts a few entries, and is then lifted
-		d := command.Decisions{Limit: command.Budget{Member: "n1", Bytes: max(r.used-1000, 1)}}
+		d := command.Decisions{Limit: command.Budget{Member: "n1", Bytes: max(r.state.used-1000, 1)}}
 		r.apply(now, &d)
 		d.Victims.MaxBytes = command.MaxVictims
-		r.AddVictims(&d.Victims, 0)
+		r.Planner.AddVictims(&d.Victims, 0)
 		r.apply(now, &d)
 		r.apply(now, &command.Decisions{Limit: command.Budget{Member: "n1", Bytes: 1 << 30}})
 		return true
@@ -89,7 +89,7 @@ func (m tagModel) step(r *replica, random *rand.Rand, now int64) (lossy bool) {
 		if _, hash := restored.Hash(); hash != r.hash() {
 			r.t.Fatal("the restored state differs")
 		}
-		r.Adopt(&Builder{machine: restored})
+		r.Adopt(builderOf(restored))
 	case n < 1998:
 		r.do(now, clearTagged())
 		m.remove(func(_ string, own []string) bool { return len(own) > 0 })
@@ -131,15 +131,15 @@ func TestTagsMatchModel(t *testing.T) {
 			}
 		}
 	}
-	if r.Evictions() == 0 || r.Expirations() == 0 {
-		t.Errorf("the run reached only %d evictions and %d expirations", r.Evictions(), r.Expirations())
+	if r.Evictions() == 0 || r.Account().Expirations == 0 {
+		t.Errorf("the run reached only %d evictions and %d expirations", r.Evictions(), r.Account().Expirations)
 	}
 }
 
 func TestSetManyKeepsTheLastTagsOfARepeatedKey(t *testing.T) {
 	r := newReplica(t)
 	r.do(0, setTagged(sessions, "k", noTTL, "a", "b", "c"))
-	r.apply(0, &command.Decisions{Limit: command.Budget{Member: "n1", Bytes: r.used + 300}})
+	r.apply(0, &command.Decisions{Limit: command.Budget{Member: "n1", Bytes: r.state.used + 300}})
 	both := command.AppendSetMany(nil, timeout, sessions, noTTL, 2)
 	both = command.AppendPair(both, "k", []byte("v"), 0, tagsOf("first"))
 	expect(t, "SetMany", r.do(0, command.AppendPair(both, "k", []byte("v"), 0, tagsOf("last"))), command.Applied, 2)
@@ -154,7 +154,7 @@ func TestLoadedValueIsSkippedIfItsTagWasInvalidated(t *testing.T) {
 	r.do(0, set("other", "v", noTTL), deleteTagged("a", "b"), deleteTagged("c")) // versions 1 to 3
 	restored, err := restoreMachine(snapshotOf(t, r.Machine))
 	must(t, err)
-	r.Adopt(&Builder{machine: restored})
+	r.Adopt(builderOf(restored))
 	for i, c := range []struct {
 		since   uint64
 		tags    []string
@@ -221,7 +221,7 @@ func TestTagsAreChargedAtLeastTheirMemory(t *testing.T) {
 			}
 			r.apply(0, nil, batchOf(alice, uint64(i), uint64(i), 0, ops...))
 		}
-		return heap() - before, r.used
+		return heap() - before, r.state.used
 	}
 	baseAllocated, baseCharged := measure(func(int) []string { return nil })
 	for _, perTag := range []int{1, 2, 1000} {
@@ -238,7 +238,7 @@ func TestTagsAreChargedAtLeastTheirMemory(t *testing.T) {
 
 func TestLargeInvalidationBoundsTheChangeLog(t *testing.T) {
 	r := newReplica(t)
-	r.LimitChanges(10_000)
+	r.Balancer.LimitChanges(10_000)
 	for i := range 1000 {
 		r.do(0, setTagged(sessions, fmt.Sprint(i), noTTL, "all"))
 	}

@@ -1,6 +1,92 @@
 package fsm
 
-import "github.com/cespare/xxhash/v2"
+import (
+	"sync"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
+)
+
+// History tells when keys were last changed and tags invalidated, so that a value that was loaded in the meantime
+// can be recognized as stale.
+type History struct {
+	mu      *sync.Mutex // the machine's mutex
+	state   *state
+	tracker tracker
+}
+
+// KeyState is the state of a key at one point in the log.
+type KeyState struct {
+	Value *store.Value // nil if there is no entry; a non-nil Value may have expired
+	// Changed is the version of the key's last write or removal. Unless the key is tracked (see
+	// [History.Track]), it is only an upper bound, because removals are recorded in slots that several keys
+	// share.
+	Changed uint64
+	Removed uint64 // like Changed, but ignores writes
+	Now     uint64 // version of the latest write to any key
+}
+
+// Key returns the state of key in the named map, which need not exist.
+func (h *History) Key(name, key string) KeyState {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.keyState(name, key)
+}
+
+func (h *History) keyState(name, key string) KeyState {
+	removed, written, e := h.lastChange([]byte(name), []byte(key))
+	if exact, ok := h.tracker.last(nameHash(name), xxhash.Sum64String(key)); ok {
+		removed = exact
+	}
+	k := KeyState{Changed: max(removed, written), Removed: removed, Now: h.state.version}
+	if e != nil {
+		k.Value = e.Value()
+	}
+	return k
+}
+
+// lastChange returns the version of a key's last removal, which is an upper bound (see [removals]), and the
+// key's entry with its version. The entry may have expired. If there is none, e is nil and written is 0.
+func (h *History) lastChange(name, key []byte) (removed, written uint64, e *store.Entry) {
+	removed = h.state.removals.last(nameHash(name), xxhash.Sum64(key))
+	if s := h.state.maps[string(name)]; s != nil {
+		if e = s.find(key); e != nil {
+			written = e.Value().Version()
+		}
+	}
+	return removed, written, e
+}
+
+// isUnchanged reports whether key satisfies the condition of a SetManyIfUnchanged: it has been neither
+// written nor removed after version op.Since, and any unexpired entry has a version of at most
+// op.OldVersion.
+func (h *History) isUnchanged(op *command.Op, key []byte) bool {
+	if op.Since > h.state.version { // a version from another cluster is not comparable
+		return false
+	}
+	removed, written, e := h.lastChange(op.Map, key)
+	if op.Since > 0 { // 0 means that the load started before the node knew any version
+		removed = max(removed, h.state.removals.firstVersion)
+	}
+	return max(removed, written) <= op.Since && h.state.liveVersion(e) <= op.OldVersion
+}
+
+// FirstInvalidation returns the version of the first invalidation of any of the tags after since, or 0 if
+// there was none; see [TagHistory.First]. It also returns the current version.
+func (h *History) FirstInvalidation(tags command.Tags, since uint64) (first, now uint64) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.firstInvalidation(tags, since), h.state.version
+}
+
+func (h *History) firstInvalidation(tags command.Tags, since uint64) uint64 {
+	if len(tags) > 0 && (since > h.state.version || since > 0 && since < h.state.removals.firstVersion) {
+		return 1 // since is from another cluster, so assume an invalidation at the earliest version
+	}
+	return h.state.tagHistory.First(tags, since)
+}
 
 // tracker records the exact version of the last removal of each key that is being loaded. It is indexed by
 // the hash of the map's name, and then by the hash of the key.
@@ -25,55 +111,55 @@ type trackedKey struct {
 
 // A Tracking makes [KeyState].Changed exact for one key until it is stopped.
 type Tracking struct {
-	machine          *Machine
+	history          *History
 	mapHash, keyHash uint64
 }
 
 // Track starts tracking key in the named map. From then on, only changes of that key raise its
 // [KeyState].Changed, unless the state is replaced. The caller must call [Tracking.Stop].
-func (m *Machine) Track(name, key string) (Tracking, KeyState) {
-	t := Tracking{m, nameHash(name), xxhash.Sum64String(key)}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	tracked := m.tracker[t.mapHash]
+func (h *History) Track(name, key string) (Tracking, KeyState) {
+	t := Tracking{h, nameHash(name), xxhash.Sum64String(key)}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	tracked := h.tracker[t.mapHash]
 	if tracked == nil {
 		tracked = &trackedMap{keys: make(map[uint64]trackedKey)}
-		m.tracker[t.mapHash] = tracked
+		h.tracker[t.mapHash] = tracked
 	}
 	k := tracked.keys[t.keyHash]
 	if k.refs++; k.refs == 1 {
-		k.removedVersion = m.removals.last(t.mapHash, t.keyHash)
+		k.removedVersion = h.state.removals.last(t.mapHash, t.keyHash)
 	}
 	tracked.keys[t.keyHash] = k
-	return t, m.keyState(name, key)
+	return t, h.keyState(name, key)
 }
 
-// Track is [Machine.Track] for a key of this map.
-func (t *Table) Track(key string) (Tracking, KeyState) { return t.machine.Track(t.name, key) }
+// Track is [History.Track] for a key of this map.
+func (t *Table) Track(key string) (Tracking, KeyState) { return t.history.Track(t.name, key) }
 
 // Stop stops tracking. It must be called only once. Stopping the zero Tracking does nothing.
 func (t Tracking) Stop() {
-	if t.machine == nil {
+	if t.history == nil {
 		return
 	}
-	t.machine.mu.Lock()
-	defer t.machine.mu.Unlock()
-	tracked := t.machine.tracker[t.mapHash]
+	t.history.mu.Lock()
+	defer t.history.mu.Unlock()
+	tracked := t.history.tracker[t.mapHash]
 	k := tracked.keys[t.keyHash]
 	if k.refs--; k.refs > 0 {
 		tracked.keys[t.keyHash] = k
 	} else if delete(tracked.keys, t.keyHash); len(tracked.keys) == 0 {
-		delete(t.machine.tracker, t.mapHash)
+		delete(t.history.tracker, t.mapHash)
 	}
 }
 
 // recordRemoval records the removal of a key, or of all keys of the map if keyHash is wholeMap.
-func (m *Machine) recordRemoval(mapHash, keyHash, version uint64) {
-	m.removals.add(mapHash, keyHash, version)
-	if len(m.tracker) == 0 {
+func (h *History) recordRemoval(mapHash, keyHash, version uint64) {
+	h.state.removals.add(mapHash, keyHash, version)
+	if len(h.tracker) == 0 {
 		return
 	}
-	switch tracked := m.tracker[mapHash]; {
+	switch tracked := h.tracker[mapHash]; {
 	case tracked == nil:
 	case keyHash == wholeMap:
 		tracked.clearedVersion = version

@@ -36,15 +36,15 @@ func TestOnlyItsOwnChangesAffectATrackedKey(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)
 			r.do(1, set("k", "old", noTTL))
-			tracking, start := r.Track(sessions.Name, "k")
-			earlier, _ := r.Track(sessions.Name, "k")
+			tracking, start := r.History.Track(sessions.Name, "k")
+			earlier, _ := r.History.Track(sessions.Name, "k")
 			earlier.Stop() // must not stop the other tracking
 			r.do(1, c.then...)
 			r.apply(second, &command.Decisions{Expire: 9})
-			if got := r.Key(sessions.Name, "k"); (got.Changed > start.Now) != c.changed {
+			if got := r.History.Key(sessions.Name, "k"); (got.Changed > start.Now) != c.changed {
 				t.Errorf("changed at %d, tracked since %d, want a change: %v", got.Changed, start.Now, c.changed)
 			}
-			if tracking.Stop(); len(r.tracker) != 0 {
+			if tracking.Stop(); len(r.History.tracker) != 0 {
 				t.Error("the tracker is not empty")
 			}
 		})
@@ -54,14 +54,14 @@ func TestOnlyItsOwnChangesAffectATrackedKey(t *testing.T) {
 func TestUntrackedKeyHasAnUpperBound(t *testing.T) {
 	r := newReplica(t)
 	r.do(1, deleteOthers())
-	if got := r.Key(sessions.Name, "k").Changed; got != 1 {
+	if got := r.History.Key(sessions.Name, "k").Changed; got != 1 {
 		t.Errorf("changed at version %d, want 1; otherwise deleteOthers causes no collision", got)
 	}
 }
 
 func TestTrackedKeySeesRemovalsInASnapshot(t *testing.T) {
 	leader, follower := newReplica(t), newReplica(t)
-	tracking, start := follower.Track(sessions.Name, "k")
+	tracking, start := follower.History.Track(sessions.Name, "k")
 	defer tracking.Stop()
 	leader.do(1, del("k"))
 	b := NewBuilder()
@@ -69,7 +69,7 @@ func TestTrackedKeySeesRemovalsInASnapshot(t *testing.T) {
 		t.Fatal(err)
 	}
 	follower.Adopt(b)
-	if got := follower.Key(sessions.Name, "k"); got.Changed <= start.Now {
+	if got := follower.History.Key(sessions.Name, "k"); got.Changed <= start.Now {
 		t.Errorf("changed at version %d, tracked since %d, want a change", got.Changed, start.Now)
 	}
 }
@@ -78,11 +78,11 @@ func TestTrackedKeySeesRemovalsInASnapshot(t *testing.T) {
 // lower.
 func TestTrackerForgetsTheVersionsOfAReplacedState(t *testing.T) {
 	r := newReplica(t)
-	tracking, _ := r.Track(sessions.Name, "k")
+	tracking, _ := r.History.Track(sessions.Name, "k")
 	defer tracking.Stop()
 	r.do(1, del("k"), clearMap())
 	r.Reset()
-	if got := r.Key(sessions.Name, "k"); got.Changed > got.Now {
+	if got := r.History.Key(sessions.Name, "k"); got.Changed > got.Now {
 		t.Errorf("changed at version %d of %d, so no load can ever be stored", got.Changed, got.Now)
 	}
 }

@@ -57,8 +57,8 @@ func TestLargeValueEvictsManySmallOnes(t *testing.T) {
 			names = append(names, fmt.Sprint("map", i))
 		}
 		l.fillMaps(n, names...)
-		l.limitTo(l.used)
-		l.byteGrowth.ratio = 1.2 // the ratio after some log entries
+		l.limitTo(l.state.used)
+		l.limiter.byteGrowth.ratio = 1.2 // the ratio after some log entries
 		yielded := 0
 		for _, name := range names {
 			s := l.Table(name).current.Load()
@@ -94,7 +94,7 @@ func TestOldestMapIsEvictedFirst(t *testing.T) {
 		for i := range 3000 {
 			l.proposeAll(put(mapNamed("young"), fmt.Sprint("later", i), 1))
 		}
-		l.limitTo(l.used)
+		l.limitTo(l.state.used)
 		l.fillMaps(1500, "new")
 		if young, old := l.Table("young").Len(), l.Table("old").Len(); young < 2900 || old > 1600 {
 			t.Errorf("policy %d: %d entries are left in the young map, %d in the old one", policy, young, old)
@@ -135,8 +135,8 @@ func TestSetManyUsesMemoryThatItFrees(t *testing.T) {
 		r := newReplica(t)
 		r.do(1, set("a", zeros[:5000], noTTL))
 		s := r.Table(sessions.Name).current.Load()
-		r.setBudget(command.Budget{Member: "n1", Bytes: r.used})
-		s.policy = checkedPolicy{s.policy, r.memoryAccount, t}
+		r.state.setBudget(command.Budget{Member: "n1", Bytes: r.state.used})
+		s.policy = checkedPolicy{s.policy, &r.state.memoryAccount, t}
 		expect(t, "SetMany", r.do(1, setMany(noTTL, pairs...)), command.Applied, 2)
 		expect(t, "SetMany that exceeds the limit", r.do(1, setMany(noTTL, "a", zeros[:3000], "c", zeros[:3000])),
 			command.TooLarge, 0)
@@ -154,20 +154,20 @@ func TestWriteRemovesOnlyAsManyExpiredEntriesAsItNeeds(t *testing.T) {
 	fill(r, entries, func(i int) int64 { return second + int64(i) })
 	expired := func(what string, want int, ops ...op) {
 		t.Helper()
-		before := r.Expirations()
+		before := r.Account().Expirations
 		for _, result := range r.do(2*second, ops...) {
 			if result.Code != command.Applied {
 				t.Errorf("%s: code = %d, want Applied", what, result.Code)
 			}
 		}
-		if got := int(r.Expirations() - before); got != want {
+		if got := int(r.Account().Expirations - before); got != want {
 			t.Errorf("%s has removed %d expired entries, want %d", what, got, want)
 		}
 	}
 	expired("one write", 1, set("new", "v", noTTL))
 	expired("an overwrite", 0, set("new", "w", noTTL))
 	expired("a SetMany with two new keys", 2, setMany(noTTL, "new", "x", "new2", "x", "new3", "x"))
-	r.setBudget(command.Budget{Member: "n1", Bytes: r.used})
+	r.state.setBudget(command.Budget{Member: "n1", Bytes: r.state.used})
 	large := command.AppendSet(nil, command.Set, timeout, mapNamed("other"), "k", noTTL, make([]byte, 100_000), nil)
 	one := store.Cost(len("key10000"), 1)
 	expired("a large value", int((store.Cost(1, 100_000)+one-1)/one), large)
@@ -197,7 +197,7 @@ func TestLRUCountsAgainstTheBudget(t *testing.T) {
 	l.limitTo(entries * one)
 	setPolicy(command.LRU)
 	want("after the change to LRU", entries*(one+lruCost), 0)
-	if !l.Shrinking() {
+	if !l.Planner.Shrinking() {
 		t.Error("the leader does not evict the excess")
 	}
 	l.propose(command.Decisions{})

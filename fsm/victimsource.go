@@ -133,7 +133,7 @@ func (s *mapState) addVictimsUntil(v *command.Victims, cost, entries int64) {
 }
 
 func (s *mapState) addVictim(v *command.Victims, e *store.Entry) {
-	v.Add(s.mapName, e.Key(), e.Value().Version())
+	v.Add(s.name, e.Key(), e.Value().Version())
 	s.proposed.count++
 	s.proposed.cost += s.costOf(e)
 }

@@ -31,7 +31,8 @@ const maxReadBytes = 64 << 10
 // While the view is open, the machine retains the previous value of every entry that is overwritten
 // or removed before the view has read it.
 type View struct {
-	machine         *Machine
+	views           *Views
+	balancer        *Balancer
 	index           uint64
 	clock           int64
 	protocolVersion uint8
@@ -54,14 +55,15 @@ type mapView struct {
 }
 
 // newView returns a view without maps. The caller holds the machine's mutex.
-func (m *Machine) newView(maxRetained int64) *View {
-	v := &View{machine: m, index: m.index, clock: m.clock.Load(), protocolVersion: m.protocolVersion}
+func (vs *Views) newView(balancer *Balancer, maxRetained int64) *View {
+	st := vs.state
+	v := &View{views: vs, balancer: balancer, index: st.index, clock: st.clock, protocolVersion: st.protocolVersion}
 	v.retained = retention{
 		changed:    make(map[*store.Entry]*store.Value),
 		limit:      maxRetained,
 		onExceeded: func() { v.abort(ErrRetentionLimit) },
 	}
-	m.views = append(m.views, v)
+	vs.open = append(vs.open, v)
 	return v
 }
 
@@ -80,9 +82,9 @@ func (v *View) add(s *mapState, record []byte) {
 // View opens a view of this map, which the caller must close. The view is aborted with
 // [ErrRetentionLimit] if it retains more than maxRetained bytes.
 func (t *Table) View(maxRetained int64) *View {
-	t.machine.mu.Lock()
-	defer t.machine.mu.Unlock()
-	v := t.machine.newView(maxRetained)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	v := t.views.newView(t.balancer, maxRetained)
 	if s := t.current.Load(); s != nil && !t.hidden.Load() {
 		v.add(s, nil)
 	}
@@ -118,43 +120,41 @@ func (v *View) Clock() int64 { return v.clock }
 func (m *Machine) View() (*View, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.views.wholeState() != nil {
+	if m.Views.wholeState() != nil {
 		return nil, ErrViewOpen
 	}
-	v := m.newView(math.MaxInt64)
-	clock := v.clock
-	v.header = appendHeader(nil, m.index, clock, m.wallTime, m.version, m.limit, m.logChecksum.sum, m.budget)
-	v.records = append(v.records, m.removals.record())
-	payload := snapshot.RecordSize(len(v.header)) + snapshot.RecordSize(removalRecordSize)
-	if m.tagHistory.latest != 0 {
-		r := m.tagHistory.record()
-		v.records = append(v.records, r)
-		payload += snapshot.RecordSize(len(r))
-	}
-	for name, t := range m.existingTables {
-		state := t.current.Load()
-		if state == nil {
-			continue
-		}
-		record := appendMap(nil, state, name)
-		v.add(state, record)
-		payload += snapshot.RecordSize(len(record)) + state.entries.Bytes() +
-			state.entries.Len()*snapshot.RecordSize(entryRecordSize)
-	}
-	for id, o := range m.origins {
-		if !o.expired(clock) {
-			r := appendOrigin(nil, id, o, clock)
-			v.records = append(v.records, r)
-			payload += snapshot.RecordSize(len(r))
-		}
-	}
-	for id, registration := range m.registry.byID {
-		r := appendRegistration(nil, id, registration)
-		v.records = append(v.records, r)
-		payload += snapshot.RecordSize(len(r))
-	}
-	v.size = payload
+	v := m.Views.newView(m.Balancer, math.MaxInt64)
+	v.addState(m.state)
 	return v, nil
+}
+
+// addState adds the whole state to a view, and computes the size of its snapshot.
+func (v *View) addState(st *state) {
+	v.header = appendHeader(nil, st.index, st.clock, st.wallTime, st.version, st.limit, st.logChecksum.sum, st.budget)
+	v.size = snapshot.RecordSize(len(v.header))
+	for name, s := range st.maps {
+		record := appendMap(nil, &s.mapContents, name)
+		v.add(s, record)
+		v.size += snapshot.RecordSize(len(record))
+		v.size += s.entries.Bytes() + s.entries.Len()*snapshot.RecordSize(entryRecordSize)
+	}
+	v.addRecord(st.removals.record())
+	if st.tagHistory.latest != 0 {
+		v.addRecord(st.tagHistory.record())
+	}
+	for id, o := range st.origins {
+		if !o.expired(st.clock) {
+			v.addRecord(appendOrigin(nil, id, o, st.clock))
+		}
+	}
+	for id, registration := range st.registrations {
+		v.addRecord(appendRegistration(nil, id, registration))
+	}
+}
+
+func (v *View) addRecord(r []byte) {
+	v.records = append(v.records, r)
+	v.size += snapshot.RecordSize(len(r))
 }
 
 // Index returns the index of the last log entry that the view includes.
@@ -167,15 +167,15 @@ func (v *View) Size() int64 { return snapshot.Size(v.size) }
 // memory. It is computed like [store.Cost], and is not included in the Used field of the machine's
 // [Account].
 func (v *View) RetainedBytes() int64 {
-	v.machine.mu.Lock()
-	defer v.machine.mu.Unlock()
+	v.views.mu.Lock()
+	defer v.views.mu.Unlock()
 	return v.retained.bytes
 }
 
 // Abort releases the retained entries and causes [View.WriteTo] and [View.Walk] to fail with err.
 func (v *View) Abort(err error) {
-	v.machine.mu.Lock()
-	defer v.machine.mu.Unlock()
+	v.views.mu.Lock()
+	defer v.views.mu.Unlock()
 	v.abort(err)
 }
 
@@ -188,10 +188,10 @@ func (v *View) abort(err error) {
 
 // Close releases the retained entries. It must not be called while [View.WriteTo] is running.
 func (v *View) Close() {
-	v.machine.mu.Lock()
-	defer v.machine.mu.Unlock()
+	v.views.mu.Lock()
+	defer v.views.mu.Unlock()
 	v.release()
-	v.machine.rebalanceLocal()
+	v.balancer.rebalance()
 }
 
 func (v *View) release() {
@@ -199,7 +199,7 @@ func (v *View) release() {
 		t.close()
 	}
 	v.retained = retention{}
-	v.machine.views = slices.DeleteFunc(v.machine.views, func(other *View) bool { return other == v })
+	v.views.open = slices.DeleteFunc(v.views.open, func(other *View) bool { return other == v })
 }
 
 // WriteTo writes the view as a snapshot stream. It may be called only once. It holds the machine's
@@ -268,9 +268,9 @@ func (mv *mapView) write(w *snapshot.Writer) error {
 // by the view, but the caller keeps them in memory. A batch is therefore limited to maxReadBytes, which
 // bounds that unaccounted memory during a slow transfer.
 func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
-	m := mv.view.machine
-	m.mu.Lock()
-	defer m.mu.Unlock()
+	vs := mv.view.views
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
 	if mv.view.err != nil {
 		return nil, false, mv.view.err
 	}
@@ -293,9 +293,9 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 	}
 	if mv.cursor < mv.lastNumber {
 		var reached uint64
-		m.scratch, reached, more = mv.source.entries.After(mv.cursor, m.scratch)
-		defer func() { clear(m.scratch) }()
-		for _, e := range m.scratch {
+		vs.scratch, reached, more = mv.source.entries.After(mv.cursor, vs.scratch)
+		defer func() { clear(vs.scratch) }()
+		for _, e := range vs.scratch {
 			if e.Number() > mv.lastNumber {
 				break
 			}

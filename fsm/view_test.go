@@ -204,14 +204,14 @@ func TestViewRetainedBytes(t *testing.T) {
 		t.Errorf("the view retains %d more bytes for the cleared map, want %d", got, rest)
 	}
 	view.Close()
-	if len(m.Machine.views) > 0 || len(m.Table(sessions.Name).current.Load().retentions) > 0 {
+	if len(m.Views.open) > 0 || len(m.Table(sessions.Name).current.Load().retentions) > 0 {
 		t.Error("the machine still refers to a closed view")
 	}
 }
 
 func TestBuilderRejectsInvalidRecords(t *testing.T) {
 	head := appendHeader(nil, 1, 2, 3, 4, 1<<20, 0, command.Budget{Bytes: 1})
-	table := appendMap(nil, &mapState{mapType: 1, mapOptions: mapOptions{limits: noLimits}}, "m")
+	table := appendMap(nil, &mapContents{mapType: 1, mapOptions: mapOptions{limits: noLimits}}, "m")
 	entry := appendEntryHeader(nil, "k", store.NewValue(store.Header{Version: 4}, nil, nil))
 	from := appendOrigin(nil, 1, &origin{
 		firstPending: 1,
@@ -238,9 +238,9 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 		"maximum version":      {appendHeader(nil, 1, 2, 3, math.MaxUint64, 5, 0, command.Budget{Bytes: 1})},
 		"limit of 0 bytes":     {appendHeader(nil, 1, 2, 3, 4, 0, 0, command.Budget{Bytes: 1})},
 		"entry limit of 0": {head,
-			appendMap(nil, &mapState{mapOptions: mapOptions{limits: limits{bytes: 1}}}, "m")},
+			appendMap(nil, &mapContents{mapOptions: mapOptions{limits: limits{bytes: 1}}}, "m")},
 		"unknown policy": {head,
-			appendMap(nil, &mapState{mapOptions: mapOptions{limits: limits{1, 1, 99}}}, "m")},
+			appendMap(nil, &mapContents{mapOptions: mapOptions{limits: limits{1, 1, 99}}}, "m")},
 		"truncated origin": {head, from[:len(from)-1]},
 		"version above the header's version": {head, table, appendEntryHeader(nil, "k",
 			store.NewValue(store.Header{Version: 5}, nil, nil))},
@@ -263,7 +263,7 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 }
 
 func FuzzBuilder(f *testing.F) {
-	f.Add(appendMap(nil, &mapState{
+	f.Add(appendMap(nil, &mapContents{
 		mapType:    1,
 		mapOptions: mapOptions{limits: noLimits},
 	}, "m"), appendEntryHeader(nil, "k", store.NewValue(store.Header{Version: 4}, nil, nil)))
@@ -338,3 +338,6 @@ func BenchmarkTransfer(b *testing.B) {
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/n, "ns/entry")
 }
+
+// builderOf returns a Builder with the state of m, which must not be used afterwards.
+func builderOf(m *Machine) *Builder { return &Builder{state: m.state, worklist: m.worklist} }

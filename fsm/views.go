@@ -1,13 +1,23 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+	"sync"
 
-// views are the open views: at most one of the whole state, and any number of single maps.
-type views []*View
+	"github.com/inelpandzic/imdgo/internal/store"
+)
+
+// Views keeps track of the open views: at most one of the whole state, and any number of single maps.
+type Views struct {
+	mu      *sync.Mutex // the machine's mutex
+	state   *state
+	open    []*View
+	scratch []*store.Entry // reused by all reads of views
+}
 
 // wholeState returns the view of the whole state, or nil.
-func (all views) wholeState() *View {
-	for _, v := range all {
+func (vs *Views) wholeState() *View {
+	for _, v := range vs.open {
 		if v.header != nil {
 			return v
 		}
@@ -15,53 +25,46 @@ func (all views) wholeState() *View {
 	return nil
 }
 
-// retainedBytes returns the sum of [View.RetainedBytes] over all views.
-func (all views) retainedBytes() (n int64) {
-	for _, v := range all {
+// totalBytes returns the sum of [View.RetainedBytes] over all views.
+func (vs *Views) totalBytes() (n int64) {
+	for _, v := range vs.open {
 		n += v.retained.bytes
 	}
 	return n
 }
 
-// abort aborts all views with err.
-func (all views) abort(err error) {
-	for _, v := range slices.Clone(all) {
+// abortAll aborts all views with err.
+func (vs *Views) abortAll(err error) {
+	for _, v := range slices.Clone(vs.open) {
 		v.abort(err)
 	}
 }
 
 // RetainedBytes returns [View.RetainedBytes] for the open view of the whole state, or 0 if there is
 // none.
-func (m *Machine) RetainedBytes() int64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if v := m.views.wholeState(); v != nil {
+func (vs *Views) RetainedBytes() int64 {
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	if v := vs.wholeState(); v != nil {
 		return v.retained.bytes
 	}
 	return 0
 }
 
-// AbortViews aborts all single-map views with err. If there are none, it aborts the view of the
+// Abort aborts all single-map views with err. If there are none, it aborts the view of the
 // whole state instead, and reports whether there was one.
-func (m *Machine) AbortViews(err error) (whole bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	whole = len(m.views) > 0
-	for _, v := range slices.Clone(m.views) {
+func (vs *Views) Abort(err error) (whole bool) {
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	whole = len(vs.open) > 0
+	for _, v := range slices.Clone(vs.open) {
 		if v.header == nil {
 			v.abort(err)
 			whole = false
 		}
 	}
 	if whole {
-		m.views.abort(err)
+		vs.abortAll(err)
 	}
 	return whole
-}
-
-// Retains reports whether any open view or change log is keeping entries in memory.
-func (m *Machine) Retains() bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.views.retainedBytes()+m.logs.bytes > 0
 }

@@ -24,13 +24,13 @@ func fastestWrite(r *replica) time.Duration {
 		write := batchOf(alice, uint64(i+1), uint64(i+1), 1, put(mapNamed("written"), "k", 1))
 		start := time.Now()
 		var d command.Decisions
-		r.Due(1)
-		r.AddVictims(&d.Victims, int64(len(write.Ops)))
+		r.Planner.Due(1)
+		r.Planner.AddVictims(&d.Victims, int64(len(write.Ops)))
 		r.apply(1, &d, write)
-		r.HasExpiringEntries()
-		r.NextDue()
-		r.RebuildingIndex()
-		r.Shrinking()
+		r.Planner.HasExpiringEntries()
+		r.Planner.NextDue()
+		r.Planner.RebuildingIndex()
+		r.Planner.Shrinking()
 		shortest = min(shortest, time.Since(start))
 	}
 	return shortest
@@ -62,7 +62,7 @@ func TestIdleMapsDoNotSlowDownWrites(t *testing.T) {
 		for range maxIdleLogEntries {
 			r.do(0)
 		}
-		r.setBudget(command.Budget{Member: "n1", Bytes: r.used})
+		r.state.setBudget(command.Budget{Member: "n1", Bytes: r.state.used})
 		if got := fastestWrite(r); got > 10*want {
 			t.Errorf("%d maps %s: a write takes %v, and %v without these maps", maps, name, got, want)
 		}

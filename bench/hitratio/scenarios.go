@@ -144,7 +144,7 @@ func (n *node) set(name, key string, size int) {
 
 	for n.code = command.Retry; n.code == command.Retry && n.err == nil; {
 		var d command.Decisions
-		n.state.AddVictims(&d.Victims, int64(len(n.op)))
+		n.state.Planner.AddVictims(&d.Victims, int64(len(n.op)))
 		n.apply(&d)
 	}
 }

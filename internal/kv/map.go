@@ -135,7 +135,7 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 		m.finishOpen(&singleShard{m.local})
 		return &m, nil
 	}
-	m.Target.Declared = s.node.MetadataState().Registration(fsm.MapID{Name: name, Type: known}).HadOptions
+	m.Target.Declared = s.node.MetadataState().Registry.Registration(fsm.MapID{Name: name, Type: known}).HadOptions
 	keyed := known&command.KeyedFlag != 0
 	r := newPartitionRouter(s, m.Target, keyed, nil)
 	r.unroutable = keyed

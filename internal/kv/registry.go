@@ -51,5 +51,5 @@ func (p registryPartition) Options(id fsm.MapID) (command.OptionSet, bool) {
 	if t == nil || !t.Is(id.Type) {
 		return command.OptionSet{}, false
 	}
-	return p.part.State.Registration(id).Declared, true
+	return p.part.State.Registry.Registration(id).Declared, true
 }

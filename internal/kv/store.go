@@ -86,7 +86,7 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 	s.node.MetadataState().Local.OnShrink(s.invalidations.Shrink)
 	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.node.Readiness.Readable,
 		IsExpired: s.node.Expired, Fail: s.Fail}
-	s.registry = registry.NewClient(registryNode{n}, n.MetadataState(), s.Log, &s.LogLimiter)
+	s.registry = registry.NewClient(registryNode{n}, n.MetadataState().Registry, s.Log, &s.LogLimiter)
 	s.Go(func() { s.registry.Run(s.closing) })
 	return n, nil
 }

@@ -118,10 +118,10 @@ func (t *loadTable) view(name, key string, now time.Time) keyView {
 	v.loadLease = t.leases[v.hash]
 	if v.loadLease == nil {
 		v.loadLease = new(loadLease)
-		v.tracking, state = t.state.Track(name, key)
+		v.tracking, state = t.state.History.Track(name, key)
 		t.leases[v.hash] = v.loadLease
 	} else {
-		state = t.state.Key(name, key)
+		state = t.state.History.Key(name, key)
 	}
 	v.changedVersion = state.Changed
 	v.removedVersion = state.Removed
@@ -296,7 +296,7 @@ func (t *loadTable) release(q *release, process uint64) {
 	for i, key := range q.Keys {
 		hash := hashOf(q.Map, key)
 		by := owner{process, q.IDs[i]}
-		if b, ok := t.backoffs[hash]; ok && t.state.Key(q.Map, key).Changed > b.version {
+		if b, ok := t.backoffs[hash]; ok && t.state.History.Key(q.Map, key).Changed > b.version {
 			delete(t.backoffs, hash) // the refresh succeeded
 		}
 		l := t.leases[hash]

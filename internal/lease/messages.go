@@ -170,7 +170,7 @@ type pollResponse struct {
 
 func (k *keySet) Matches(r *pollResponse) bool { return len(r.Statuses) == len(k.Keys) }
 
-// checkTagsRequest requests [fsm.Machine.FirstInvalidation] for several loaded values.
+// checkTagsRequest requests [fsm.History.FirstInvalidation] for several loaded values.
 type checkTagsRequest struct {
 	requestHeader
 	Tags  []command.Tags `msgpack:"tags"`

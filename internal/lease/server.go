@@ -110,7 +110,7 @@ func (s server) batch(_ context.Context, q *batchRequest, r *batchResponse) erro
 		r.Acquires[i] = s.loads.acquire(&q.Acquires[i], s.process)
 	}
 	for i, k := range q.Lookups {
-		r.Lookups[i] = Changes(k.Keys, func(key string) fsm.KeyState { return s.loads.state.Key(k.Map, key) })
+		r.Lookups[i] = Changes(k.Keys, func(key string) fsm.KeyState { return s.loads.state.History.Key(k.Map, key) })
 	}
 	return nil
 }
@@ -119,7 +119,7 @@ func (s server) checkTags(_ context.Context, q *checkTagsRequest, r *checkTagsRe
 	r.Version = s.loads.state.Version()
 	r.First = make([]uint64, len(q.Tags))
 	for i, tags := range q.Tags {
-		r.First[i], _ = s.loads.state.FirstInvalidation(tags, q.Since[i])
+		r.First[i], _ = s.loads.state.History.FirstInvalidation(tags, q.Since[i])
 	}
 	return nil
 }

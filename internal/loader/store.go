@@ -217,7 +217,7 @@ func (g *Group) addLocal(c *call, e local.Entry) {
 // returns the number of discarded values, and the calls whose keys another writer has set, but not removed,
 // in the meantime.
 //
-// The conditional write can fail spuriously after other keys were removed; see fsm.Machine.Track. It is
+// The conditional write can fail spuriously after other keys were removed; see fsm.History.Track. It is
 // therefore retried with the latest version at which the keys are known to be unchanged.
 func (f *fetch) storeUnchanged(ctx context.Context, s shard, calls []*call) (discarded int, overwritten []*call) {
 	discarded = len(calls)

@@ -152,7 +152,7 @@ func (s server) reportReads(_ context.Context, q *ReportReadsRequest, _ *Ack) er
 	if !s.group.IsLeader() {
 		return errNotLeader
 	}
-	return s.group.State().AddRemoteReads(q.Reads)
+	return s.group.State().Reads.AddRemote(q.Reads)
 }
 
 func (s server) upgrade(_ context.Context, q *UpgradeRequest, _ *Ack) error {

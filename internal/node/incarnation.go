@@ -152,7 +152,7 @@ func (n *Node) restart(reason error) (*membership.Member, error) {
 	n.process.Replaced.Clear() // a cluster that this node bootstraps replaces none, and one that it joins tells it
 	n.metadata.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
 	n.partitions.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
-	n.metadata.State.HideUntilCaughtUp()
+	n.metadata.State.Visibility.HideUntilCaughtUp()
 	n.metadata.Reset()
 	n.storage.invalidate(retain)
 	return n.startIncarnation()

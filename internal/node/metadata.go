@@ -21,7 +21,7 @@ func (n *Node) Table(name string) *fsm.Table { return n.metadata.State.Table(nam
 func (n *Node) Do(ctx context.Context, size int, encode forward.Encode) (forward.Outcome, error) {
 	outcome, err := n.Reads.write(ctx, size, encode)
 	if err == nil && outcome.Timestamp != 0 {
-		n.metadata.State.FinishReplay() // the caller must be able to read its write
+		n.metadata.State.Visibility.FinishReplay() // the caller must be able to read its write
 	}
 	return outcome, err
 }

@@ -127,7 +127,7 @@ func (r *Reads) awaitReadIndex(ctx context.Context) *readIndexRequest {
 	if req.member == nil || req.err != nil || !req.member.Metadata().AwaitApplied(ctx, req.readIndex.Index) {
 		return nil
 	}
-	r.metadata.State.FinishReplay()
+	r.metadata.State.Visibility.FinishReplay()
 	return req
 }
 

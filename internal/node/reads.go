@@ -119,7 +119,7 @@ func (r *Reads) AwaitTimestamp(ctx context.Context) error {
 	if _, err := r.metadata.Writes.Barrier(ctx); err != nil {
 		return err
 	}
-	r.metadata.State.FinishReplay()
+	r.metadata.State.Visibility.FinishReplay()
 	return nil
 }
 

@@ -22,7 +22,7 @@ func (s *Status) optionProblems(reachable []health.Row) (problems []monitor.Prob
 	for _, row := range reachable {
 		running[row.NodeID] = true
 	}
-	for id, r := range s.node.MetadataState().Registrations() {
+	for id, r := range s.node.MetadataState().Registry.Registrations() {
 		if r.Declared.IsEmpty() {
 			continue
 		}

@@ -273,7 +273,7 @@ func (s *Status) Maps() []monitor.Map {
 			Evictions:   m.Evicted,
 			Expirations: m.Expired,
 		}
-		overrides := s.node.MetadataState().Registration(fsm.MapID{Name: m.Name, Type: m.Type}).Overrides
+		overrides := s.node.MetadataState().Registry.Registration(fsm.MapID{Name: m.Name, Type: m.Type}).Overrides
 		info.Overridden.TTL = overrides[command.FieldTTL].Valid
 		info.Overridden.MaxEntries = overrides[command.FieldEntries].Valid
 		info.Overridden.MaxBytes = overrides[command.FieldBytes].Valid

@@ -51,8 +51,8 @@ type State interface {
 	// Registration returns the record of one map, and Registrations those of all maps.
 	Registration(fsm.MapID) fsm.Registration
 	Registrations() map[fsm.MapID]fsm.Registration
-	// RegistryChanges returns a number that changes whenever a record does.
-	RegistryChanges() uint64
+	// Changes returns a number that changes whenever a record does.
+	Changes() uint64
 	// OptionsAt returns the effective options of a map, and the log index at which they were read.
 	OptionsAt(fsm.MapID) (options command.OptionSet, index uint64)
 }

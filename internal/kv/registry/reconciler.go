@@ -86,7 +86,7 @@ func (r *reconciler) reconcile(ctx context.Context) error {
 		r.joinedAt = time.Now()
 		r.scanned = false
 	}
-	if changes := r.metadata.RegistryChanges(); !r.scanned || changes != r.registryChanges {
+	if changes := r.metadata.Changes(); !r.scanned || changes != r.registryChanges {
 		r.scanned = true
 		r.registryChanges = changes
 		// Register before retiring, so that a restarted process replaces its predecessor's declarations in

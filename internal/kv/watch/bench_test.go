@@ -16,7 +16,7 @@ import (
 func BenchmarkWatchedApply(b *testing.B) {
 	const keys, batch = 100_000, 64
 	r, value := newFixture(b), make([]byte, 100)
-	r.LimitChanges(4 << 20)
+	r.Balancer.LimitChanges(4 << 20)
 	var entries [][]byte
 	for first := 0; first < keys; first += batch {
 		var ops []byte

@@ -28,7 +28,7 @@ type fixture struct {
 
 func newFixture(t testing.TB) *fixture {
 	r := &fixture{TB: t, Machine: fsm.New(nil), sequence: 1}
-	r.LimitChanges(1 << 20)
+	r.Balancer.LimitChanges(1 << 20)
 	r.table = r.Table(target.Name)
 	r.registry = &Registry{Closing: t.Context(), Start: func(f func()) bool { go f(); return true }}
 	r.registry.Readable = func() error {

@@ -70,7 +70,7 @@ func (s *Syncer) PrepareLeadership(ctx context.Context) bool {
 			return false // the other voters had no time to respond
 		}
 		clock.Start(start)
-	case state.HasExpiringEntries():
+	case state.Planner.HasExpiringEntries():
 		s.correctLeaderClock(ctx)
 	}
 	return true

@@ -229,7 +229,7 @@ func (s *diskStorage) endAppend(err error) {
 // delay slows writes down to the speed of the disk, so that the snapshot can finish instead of being
 // aborted. [logSpace.Await] does the same for in-memory replicas.
 func (s *diskStorage) awaitApplyMemory(bytes int) {
-	if s.fsm.state.RetainedBytes() == 0 {
+	if s.fsm.state.Views.RetainedBytes() == 0 {
 		return
 	}
 	need := min(4*int64(bytes), s.budget().Log/2) // small values need several times their encoded size

@@ -127,7 +127,7 @@ func (in *incomingSnapshot) Cancel() {
 	defer in.fsm.mu.Unlock()
 	if in.fsm.incoming == in {
 		in.fsm.incoming = nil
-		in.fsm.state.SetIncomingSnapshotBytes(0)
+		in.fsm.state.Balancer.SetIncomingSnapshotBytes(0)
 		in.fsm.keepWithinBudget() // the node was allowed more memory while it received the snapshot; see usageLocked
 	}
 }
@@ -147,7 +147,7 @@ func (m *stateMachine) accountIncoming(in *incomingSnapshot, account fsm.Account
 	}
 	in.account = account
 	m.dropStateIfNeeded(minSize)
-	m.state.SetIncomingSnapshotBytes(account.Used)
+	m.state.Balancer.SetIncomingSnapshotBytes(account.Used)
 	m.keepWithinBudget()
 	return nil
 }

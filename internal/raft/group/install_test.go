@@ -387,8 +387,8 @@ func TestOldStateIsDroppedOnlyIfNeeded(t *testing.T) {
 
 func TestIncomingSnapshotTakesFreeMemoryBack(t *testing.T) {
 	b := newInstallFixture(t, 2_000_000)
-	b.state.SetLocalShare(0)
-	b.state.LendFreeMemory(b.budget().Entries)
+	b.state.Balancer.SetLocalShare(0)
+	b.state.Balancer.LendFreeMemory(b.budget().Entries)
 	free := b.state.Local.Limit()
 	in := b.startSnapshot(500, 3)
 	if _, err := in.Write(snapshotOf(t, 8)); err != nil {

@@ -41,7 +41,7 @@ func (k *timekeeper) observe(timestamp int64, index, term uint64) {
 		k.medium.observeOldTimestamp(timestamp)
 		return
 	}
-	k.state.FinishReplay() // first, because a node that knows the time counts as readable
+	k.state.Visibility.FinishReplay() // first, because a node that knows the time counts as readable
 	if term == k.term() {
 		k.warnIfAhead(timestamp)
 		k.clock.Observe(timestamp)

@@ -142,7 +142,7 @@ func (h *leaderHooks) OnAccepting() { h.sender.LeaderChanged() }
 // Prepare runs before the first batch of a term. It returns false if the leadership was lost.
 func (h *leaderHooks) Prepare(ctx context.Context) bool {
 	h.versions.proposed.Store(0) // discard any protocol version proposed in an earlier term
-	h.fsm.state.FinishReplay()
+	h.fsm.state.Visibility.FinishReplay()
 	h.onLeading()
 	if !h.PrepareLeadership(ctx) {
 		return false

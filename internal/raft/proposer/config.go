@@ -99,7 +99,7 @@ type Cluster interface {
 	ProtocolVersion() (version uint8, changes bool)
 }
 
-// State is the part of fsm.Machine that the proposer reads.
+// State is what the proposer reads of the state machine. fsm.Planner implements it.
 type State interface {
 	// Budget returns the memory limit that was last applied.
 	Budget() command.Budget

@@ -167,7 +167,7 @@ func TestNegativeBudgetIsNotLogged(t *testing.T) {
 // tries to join. The node must wait until the small limit is restored.
 func TestLimitIsProposedUntilApplied(t *testing.T) {
 	state := fsm.New(nil)
-	p := New(Config{Trigger: NewTrigger(), State: state})
+	p := New(Config{Trigger: NewTrigger(), State: state.Planner})
 	apply := func(limit command.Budget) {
 		if err := state.Apply(state.Index()+1, encode(nil, 1, 1, &command.Decisions{Limit: limit})); err != nil {
 			t.Fatal(err)
