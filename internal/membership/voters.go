@@ -258,11 +258,8 @@ func (l *leadership) verifySuccessor(ctx context.Context, id transport.NodeID) e
 	if !l.health.Responds(ctx, id) {
 		return health.ErrUnresponsive
 	}
-	for l.metadata.MatchIndex(id) < commit {
-		if ctx.Err() != nil {
-			return errors.New("node lags behind the commit index")
-		}
-		wait.Sleep(ctx, maxVoterLag/100)
+	if !l.metadata.AwaitMatchIndex(ctx, id, commit) {
+		return errors.New("node lags behind the commit index")
 	}
 	return nil
 }

@@ -106,6 +106,11 @@ func (n *raftNode) MatchIndex(member transport.NodeID) uint64 {
 	return n.rpc.Progress.MatchIndex(member)
 }
 
+// AwaitMatchIndex waits until member has acknowledged the log up to index. It returns false if ctx is done first.
+func (n *raftNode) AwaitMatchIndex(ctx context.Context, member transport.NodeID, index uint64) bool {
+	return n.changed.Await(ctx, func() bool { return n.MatchIndex(member) >= index })
+}
+
 // SinceContact returns the time since this node last heard from a leader, granted a vote, or was the leader
 // itself.
 func (n *raftNode) SinceContact() time.Duration {
