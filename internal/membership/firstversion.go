@@ -14,12 +14,12 @@ import (
 // above every version known to this node.
 func (m *Member) FirstVersion() uint64 { return m.firstVersion(m.metadata.State()) }
 
-func (n *local) firstVersion(state *fsm.Machine) uint64 {
-	p := n.cfg.Process
+func (l *local) firstVersion(state *fsm.Machine) uint64 {
+	p := l.cfg.Process
 	if v := state.Version(); v > 0 && v >= p.minVersion.Load() {
 		return 0
 	}
-	now := min(max(0, n.cfg.Now().UnixMicro()), command.MaxVersion/2) // a wrong clock must not exhaust the versions
+	now := min(max(0, l.cfg.Now().UnixMicro()), command.MaxVersion/2) // a wrong clock must not exhaust the versions
 	known := max(p.minVersion.Load(), uint64(now), p.highestVersion.Load(), state.HighestVersion())
 	return min(known+1, command.MaxVersion)
 }

@@ -16,55 +16,55 @@ type local struct {
 }
 
 // status returns the status of this incarnation's state machine.
-func (n *local) status() *lifecycle.Status { return n.machine.status.Load() }
+func (l *local) status() *lifecycle.Status { return l.machine.status.Load() }
 
 // Pool returns this incarnation's connection pool.
-func (n *local) Pool() *rpc.Pool { return n.cfg.Pool }
+func (l *local) Pool() *rpc.Pool { return l.cfg.Pool }
 
 // Metadata returns this node's replica of the metadata group.
-func (n *local) Metadata() *group.Replica { return n.metadata }
+func (l *local) Metadata() *group.Replica { return l.metadata }
 
 // IsMember reports whether a node is in the configuration.
-func (n *local) IsMember(id transport.NodeID) bool { return n.metadata.Servers().Contains(id) }
+func (l *local) IsMember(id transport.NodeID) bool { return l.metadata.Servers().Contains(id) }
 
 // memberName returns the name of a node, or "" if it is not in the configuration.
-func (n *local) memberName(id transport.NodeID) string {
-	if !n.IsMember(id) {
+func (l *local) memberName(id transport.NodeID) string {
+	if !l.IsMember(id) {
 		return ""
 	}
 	return id.Name()
 }
 
 // countVotersExcept returns the number of voters other than id.
-func (n *local) countVotersExcept(id transport.NodeID) int {
-	return len(n.metadata.Servers().OtherVoters(id))
+func (l *local) countVotersExcept(id transport.NodeID) int {
+	return len(l.metadata.Servers().OtherVoters(id))
 }
 
-func (n *local) isVoter(id transport.NodeID) bool { return n.metadata.Servers().IsVoter(id) }
+func (l *local) isVoter(id transport.NodeID) bool { return l.metadata.Servers().IsVoter(id) }
 
 // IsOnlyVoter reports whether this node can elect itself without any other.
-func (n *local) IsOnlyVoter() bool {
-	self := n.metadata.ID()
-	return n.isVoter(self) && n.countVotersExcept(self) == 0
+func (l *local) IsOnlyVoter() bool {
+	self := l.metadata.ID()
+	return l.isVoter(self) && l.countVotersExcept(self) == 0
 }
 
-func (n *local) hasNonVoters() bool {
-	servers := n.metadata.Servers()
+func (l *local) hasNonVoters() bool {
+	servers := l.metadata.Servers()
 	return servers.CountVoters() < len(servers)
 }
 
 // HasEntries reports whether this node can serve cache entries: it holds its cluster's state and knows the
 // cluster time. The time is learned only from a log entry that was appended after this incarnation started,
 // so a node that knows it has also applied all earlier log entries.
-func (n *local) HasEntries() bool { return n.metadata.HasState() && n.metadata.Clock().Known() }
+func (l *local) HasEntries() bool { return l.metadata.HasState() && l.metadata.Clock().Known() }
 
 // CheckNewerData returns an error if the data directory holds data of a newer release, in which case this node must
 // not bootstrap a cluster.
-func (n *local) CheckNewerData() error {
-	if n.cfg.Dir == nil {
+func (l *local) CheckNewerData() error {
+	if l.cfg.Dir == nil {
 		return nil
 	}
-	return n.cfg.Dir.NewerReleaseError()
+	return l.cfg.Dir.NewerReleaseError()
 }
 
 // leaderID returns the ID of the leader of r's group, or "" if it is unknown.
@@ -77,28 +77,28 @@ func leaderID(r *group.Replica) transport.NodeID {
 }
 
 // header returns the Header for this node's messages.
-func (n *local) header() Header {
-	_, hasLeader := n.metadata.Leader()
+func (l *local) header() Header {
+	_, hasLeader := l.metadata.Leader()
 	return Header{
-		Name:             n.metadata.Name,
-		Incarnation:      n.metadata.Incarnation,
-		Cluster:          n.metadata.Cluster(),
-		ReplacedClusters: n.cfg.Process.Replaced.All(),
+		Name:             l.metadata.Name,
+		Incarnation:      l.metadata.Incarnation,
+		Cluster:          l.metadata.Cluster(),
+		ReplacedClusters: l.cfg.Process.Replaced.All(),
 		HasLeader:        hasLeader,
-		Seeds:            n.seedNames(),
-		NoSeeds:          !n.cfg.HasSeeds,
-		BootstrapQuorum:  n.cfg.BootstrapQuorum,
+		Seeds:            l.seedNames(),
+		NoSeeds:          !l.cfg.HasSeeds,
+		BootstrapQuorum:  l.cfg.BootstrapQuorum,
 	}
 }
 
 // movedMembers maps the name of each member that changed its address to its current address.
-func (n *local) movedMembers() (addrs map[string]string) {
-	for _, s := range n.metadata.Servers() { // Servers.Names would allocate for every response
-		if name, _, err := transport.NodeID(s.ID).Split(); err == nil && n.cfg.Pool.DialAddr(name) != name {
+func (l *local) movedMembers() (addrs map[string]string) {
+	for _, s := range l.metadata.Servers() { // Servers.Names would allocate for every response
+		if name, _, err := transport.NodeID(s.ID).Split(); err == nil && l.cfg.Pool.DialAddr(name) != name {
 			if addrs == nil {
 				addrs = make(map[string]string)
 			}
-			addrs[name] = n.cfg.Pool.DialAddr(name)
+			addrs[name] = l.cfg.Pool.DialAddr(name)
 		}
 	}
 	return addrs

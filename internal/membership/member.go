@@ -118,7 +118,7 @@ type Member struct {
 // New returns the Member of an incarnation, given its replica of the metadata group.
 func New(cfg Config, metadata *group.Replica) *Member {
 	policy := cfg.policyFor(cfg.Members, cfg.BootstrapQuorum)
-	n := &local{cfg: cfg, policy: policy, metadata: metadata, machine: cfg.Process.newMachine(lifecycle.Config{
+	l := &local{cfg: cfg, policy: policy, metadata: metadata, machine: cfg.Process.newMachine(lifecycle.Config{
 		Policy:          policy,
 		Self:            metadata.ID(),
 		Cluster:         metadata.Cluster(),
@@ -131,8 +131,8 @@ func New(cfg Config, metadata *group.Replica) *Member {
 		DeadTimeout:     cfg.DeadTimeout,
 		UncleanRecovery: cfg.UncleanRecovery,
 	})}
-	m := &Member{local: n, metadataWatch: &failover.Group{Replica: metadata}, leaderChanged: make(chan struct{}, 1)}
-	m.peers = &peers{local: n, handle: m.handle}
+	m := &Member{local: l, metadataWatch: &failover.Group{Replica: metadata}, leaderChanged: make(chan struct{}, 1)}
+	m.peers = &peers{local: l, handle: m.handle}
 	m.clock = clocksync.New(metadata, m.peers, cfg.Now, cfg.Log)
 	m.detector = failover.New(failover.Config{
 		Metadata:         m.metadataWatch,
@@ -152,7 +152,7 @@ func New(cfg Config, metadata *group.Replica) *Member {
 		Log:      cfg.Log,
 	})
 	m.Health = newHealthTracker(m)
-	m.driver = &driver{local: n, peers: m.peers, health: m.Health, clock: m.clock, detector: m.detector,
+	m.driver = &driver{local: l, peers: m.peers, health: m.Health, clock: m.clock, detector: m.detector,
 		forced: make(chan chan error)}
 	return m
 }

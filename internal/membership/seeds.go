@@ -34,23 +34,23 @@ func (s *Settings) policyFor(seeds []string, quorum int) lifecycle.Policy {
 // mayVote reports whether the named node is eligible to be a voter. Unless the seed list is short, only seeds are,
 // because no other node is restarted after it dies. claimsSeed is the node's own claim to be a seed, and seeds is its
 // seed list. The claim is trusted if both nodes list the same seeds, because only the node knows all its addresses.
-func (n *local) mayVote(name string, claimsSeed bool, seeds []string) bool {
-	return n.policy.AnyMayVote || slices.Contains(n.cfg.Seeds.Known(), name) ||
-		(claimsSeed && slices.Equal(seeds, n.seedNames()))
+func (l *local) mayVote(name string, claimsSeed bool, seeds []string) bool {
+	return l.policy.AnyMayVote || slices.Contains(l.cfg.Seeds.Known(), name) ||
+		(claimsSeed && slices.Equal(seeds, l.seedNames()))
 }
 
-func (n *local) selfMayVote() bool {
-	return n.mayVote(n.metadata.Name, n.status().IsSeed, n.seedNames())
+func (l *local) selfMayVote() bool {
+	return l.mayVote(l.metadata.Name, l.status().IsSeed, l.seedNames())
 }
 
 // seedNames returns the seeds in the form in which nodes compare them. It is empty until they have been resolved.
-func (n *local) seedNames() []string { return n.cfg.Seeds.Names() }
+func (l *local) seedNames() []string { return l.cfg.Seeds.Names() }
 
 // refreshSeeds periodically resolves dynamic seeds, even while there is a leader. When the leader is lost,
 // this node must already know which voters still exist.
-func (n *local) refreshSeeds(ctx context.Context) {
-	for n.policy.Dynamic && ctx.Err() == nil {
-		n.cfg.Seeds.Addresses(ctx, lookupInterval)
+func (l *local) refreshSeeds(ctx context.Context) {
+	for l.policy.Dynamic && ctx.Err() == nil {
+		l.cfg.Seeds.Addresses(ctx, lookupInterval)
 		wait.Sleep(ctx, lookupInterval)
 	}
 }
@@ -58,12 +58,12 @@ func (n *local) refreshSeeds(ctx context.Context) {
 // sameDeployment reports whether another node is configured to be in the same cluster as this one. A node
 // without seeds matches any node that contacts it, because that node may list it under another name. If the
 // cluster is named, every node matches, because nodes with different cluster names cannot connect at all.
-func (n *local) sameDeployment(other *Header) bool {
-	own := n.metadata.Cluster()
+func (l *local) sameDeployment(other *Header) bool {
+	own := l.metadata.Cluster()
 	isMember := own != 0 && own == other.Cluster
-	eitherLacksSeeds := other.NoSeeds || !n.cfg.HasSeeds
-	if n.cfg.HasClusterName || isMember || eitherLacksSeeds {
+	eitherLacksSeeds := other.NoSeeds || !l.cfg.HasSeeds
+	if l.cfg.HasClusterName || isMember || eitherLacksSeeds {
 		return true
 	}
-	return quorum.SameDeployment(other.Seeds, n.seedNames())
+	return quorum.SameDeployment(other.Seeds, l.seedNames())
 }

@@ -15,8 +15,8 @@ func Reserve(capacity int64) int64 { return capacity / 4 }
 // the replicated maps.
 func PinnedCapacity(entries, local int64) int64 { return max(min(entries, (entries+local)/5*4), 0) }
 
-// plan is Fit's working state.
-type plan struct {
+// fitting is Fit's working state.
+type fitting struct {
 	*Memory
 	replicas [][]ProcessID // by partition: the nodes chosen so far
 	settled  map[int]bool  // partitions that get no more replicas in this call
@@ -28,7 +28,7 @@ type plan struct {
 //   - A replica that merely moves evicts nothing. It stays until the target node has enough free memory.
 func (m *Memory) Fit(held [][]ProcessID, members []Member, factor int) [][]ProcessID {
 	want := Assign(held, members, factor)
-	f := plan{m, make([][]ProcessID, len(held)), make(map[int]bool)}
+	f := fitting{m, make([][]ProcessID, len(held)), make(map[int]bool)}
 	var staying []ProcessID
 	for _, member := range members {
 		staying = append(staying, member.ID)
@@ -52,7 +52,7 @@ func (m *Memory) Fit(held [][]ProcessID, members []Member, factor int) [][]Proce
 }
 
 // extend adds acceptable nodes to partition p until it has count replicas.
-func (f *plan) extend(p, count int, nodes []ProcessID, accept func(node ProcessID) bool) {
+func (f *fitting) extend(p, count int, nodes []ProcessID, accept func(node ProcessID) bool) {
 	for _, n := range nodes {
 		needsReplica := len(f.replicas[p]) < count && !f.settled[p]
 		if needsReplica && !slices.Contains(f.replicas[p], n) && accept(n) {
@@ -62,19 +62,19 @@ func (f *plan) extend(p, count int, nodes []ProcessID, accept func(node ProcessI
 }
 
 // fitsWithoutEviction reports whether node can take a partition without evicting entries.
-func (f *plan) fitsWithoutEviction(partition int, node ProcessID) bool {
+func (f *fitting) fitsWithoutEviction(partition int, node ProcessID) bool {
 	size := func(p int) int64 { return max(f.guaranteed[p], f.usage[p].occupied()) }
 	return f.free(f.replicas, node, size) >= size(partition) && f.freePinned(node) >= f.guaranteed[partition]
 }
 
 // freePinned returns a node's free memory for pinned entries.
-func (f *plan) freePinned(node ProcessID) int64 {
+func (f *fitting) freePinned(node ProcessID) int64 {
 	return f.pinned.free(f.replicas, node, func(p int) int64 { return f.guaranteed[p] })
 }
 
 // placeLastReplica finds a node for a partition's last replica, and drops that node's redundant replicas as needed.
 // It returns false if that does not free enough memory.
-func (f *plan) placeLastReplica(last int, staying []ProcessID) bool {
+func (f *fitting) placeLastReplica(last int, staying []ProcessID) bool {
 	available := func(node ProcessID) int64 {
 		return Reserve(f.pinned.capacity[node]) + f.pinned.free(f.replicas, node, func(p int) int64 {
 			if len(f.replicas[p]) > 1 {
@@ -99,7 +99,7 @@ func (f *plan) placeLastReplica(last int, staying []ProcessID) bool {
 
 // move moves replicas to the wanted nodes with enough free memory. A replica occupies both nodes until
 // its transfer completes.
-func (f *plan) move(want [][]ProcessID) [][]ProcessID {
+func (f *fitting) move(want [][]ProcessID) [][]ProcessID {
 	moved := make([][]ProcessID, len(want))
 	for p := range want {
 		moved[p] = slices.Clone(f.replicas[p])

@@ -30,19 +30,19 @@ type Report struct {
 }
 
 // End returns the position of the last log entry.
-func (p Report) End() protocol.LogPosition {
-	if n := len(p.Terms); n > 0 {
-		return protocol.LogPosition{Index: p.Committed.Index + uint64(n), Term: p.Terms[n-1]}
+func (r Report) End() protocol.LogPosition {
+	if n := len(r.Terms); n > 0 {
+		return protocol.LogPosition{Index: r.Committed.Index + uint64(n), Term: r.Terms[n-1]}
 	}
-	return p.Committed
+	return r.Committed
 }
 
 // Has reports whether the log contains the entry at position e. That position must not precede any committed
 // entry.
-func (p Report) Has(pos protocol.LogPosition) bool {
-	if pos.Index <= p.Committed.Index {
-		return pos == p.Committed
+func (r Report) Has(pos protocol.LogPosition) bool {
+	if pos.Index <= r.Committed.Index {
+		return pos == r.Committed
 	}
-	after := pos.Index - p.Committed.Index
-	return after <= uint64(len(p.Terms)) && p.Terms[after-1] == pos.Term
+	after := pos.Index - r.Committed.Index
+	return after <= uint64(len(r.Terms)) && r.Terms[after-1] == pos.Term
 }

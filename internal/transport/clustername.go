@@ -72,33 +72,33 @@ func newClusterMismatches(localName string, log hclog.Logger) *clusterMismatches
 
 // warn logs that a node belongs to another cluster. Both sides keep retrying from new source ports, so it
 // logs only once per host and cluster. f.mu must be held.
-func (f *clusterMismatches) warn(node net.Addr, cluster string) {
+func (m *clusterMismatches) warn(node net.Addr, cluster string) {
 	host := hostOf(node.String())
-	if key := host + " " + cluster; !f.warned[key] && len(f.warned) < maxTrackedAddrs {
-		f.warned[key] = true
-		f.log.Warn("cluster name mismatch; check WithMembers and WithClusterName on both nodes",
-			"event", "foreign_cluster", "address", host, "remote_cluster_name", cluster, "cluster_name", f.localName)
+	if key := host + " " + cluster; !m.warned[key] && len(m.warned) < maxTrackedAddrs {
+		m.warned[key] = true
+		m.log.Warn("cluster name mismatch; check WithMembers and WithClusterName on both nodes",
+			"event", "foreign_cluster", "address", host, "remote_cluster_name", cluster, "cluster_name", m.localName)
 	}
 }
 
 // recordInbound records that a connection from a node of another cluster was rejected.
-func (f *clusterMismatches) recordInbound(node net.Addr, cluster string) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.warn(node, cluster)
+func (m *clusterMismatches) recordInbound(node net.Addr, cluster string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.warn(node, cluster)
 }
 
 // recordDial records the result of a handshake with the node dialed at addr. cluster is that node's cluster
 // name if it differs from the local one, and empty otherwise.
-func (f *clusterMismatches) recordDial(addr string, node net.Addr, cluster string) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
+func (m *clusterMismatches) recordDial(addr string, node net.Addr, cluster string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if cluster == "" {
-		delete(f.dialed, addr)
+		delete(m.dialed, addr)
 		return
 	}
-	f.dialed[addr] = cluster
-	f.warn(node, cluster)
+	m.dialed[addr] = cluster
+	m.warn(node, cluster)
 }
 
 // ForeignCluster returns a message about a remote node that rejected this node because their cluster names

@@ -63,17 +63,17 @@ func newPendingHandshakes(limit int) *pendingHandshakes {
 }
 
 // markKnown records that the host of the given address runs a node.
-func (q *pendingHandshakes) markKnown(node net.Addr) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.knownHosts.Add(hostOf(node.String()), struct{}{})
+func (p *pendingHandshakes) markKnown(node net.Addr) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.knownHosts.Add(hostOf(node.String()), struct{}{})
 }
 
 // source returns the source of addr. One machine can use every address in an IPv6 /64, so the whole prefix
 // is one source. A known host is always a source of its own.
-func (q *pendingHandshakes) source(addr net.Addr) source {
+func (p *pendingHandshakes) source(addr net.Addr) source {
 	host := hostOf(addr.String())
-	if q.knownHosts.Contains(host) {
+	if p.knownHosts.Contains(host) {
 		return source{host, true}
 	}
 	if ip, err := netip.ParseAddr(host); err == nil && ip.Unmap().Is6() {
@@ -84,9 +84,9 @@ func (q *pendingHandshakes) source(addr net.Addr) source {
 
 // add registers a handshake for c. If the list is full, it evicts another handshake and disconnects it. It
 // returns nil if stop is closed first.
-func (q *pendingHandshakes) add(c *conn, stop <-chan struct{}) *handshake {
+func (p *pendingHandshakes) add(c *conn, stop <-chan struct{}) *handshake {
 	for {
-		h, evicted, wait := q.tryAdd(c)
+		h, evicted, wait := p.tryAdd(c)
 		if evicted != nil {
 			evicted.disconnect()
 		}
@@ -95,7 +95,7 @@ func (q *pendingHandshakes) add(c *conn, stop <-chan struct{}) *handshake {
 		}
 		timer := time.NewTimer(wait)
 		select {
-		case <-q.freed:
+		case <-p.freed:
 		case <-timer.C:
 		case <-stop:
 			timer.Stop()
@@ -108,32 +108,32 @@ func (q *pendingHandshakes) add(c *conn, stop <-chan struct{}) *handshake {
 // tryAdd registers a handshake for c. If the list is full, it first evicts the handshake chosen by victim and
 // returns its connection, which the caller must disconnect. If that handshake is younger than minPendingAge,
 // tryAdd changes nothing and returns the time to wait.
-func (q *pendingHandshakes) tryAdd(c *conn) (added *handshake, evicted *conn, wait time.Duration) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if q.queue.Len() >= q.limit {
-		victim := q.victim()
+func (p *pendingHandshakes) tryAdd(c *conn) (added *handshake, evicted *conn, wait time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.queue.Len() >= p.limit {
+		victim := p.victim()
 		if age := time.Since(victim.start); age < minPendingAge {
 			return nil, nil, minPendingAge - age
 		}
-		q.remove(victim)
+		p.remove(victim)
 		evicted = victim.conn
 	}
-	h := &handshake{conn: c, source: q.source(c.RemoteAddr()), start: time.Now()}
-	h.element = q.queue.PushBack(h)
-	q.perSource[h.source]++
+	h := &handshake{conn: c, source: p.source(c.RemoteAddr()), start: time.Now()}
+	h.element = p.queue.PushBack(h)
+	p.perSource[h.source]++
 	return h, evicted, 0
 }
 
 // victim returns the oldest handshake of the source with the most handshakes, so a host that opens
 // thousands of connections evicts only its own. Known hosts keep their handshakes even if the flood comes
 // from many sources.
-func (q *pendingHandshakes) victim() (victim *handshake) {
+func (p *pendingHandshakes) victim() (victim *handshake) {
 	highest := -1
-	for e := q.queue.Front(); e != nil; e = e.Next() {
+	for e := p.queue.Front(); e != nil; e = e.Next() {
 		h := e.Value.(*handshake)
-		n := q.perSource[h.source]
-		if h.source.known && n <= q.limit/knownHostShare {
+		n := p.perSource[h.source]
+		if h.source.known && n <= p.limit/knownHostShare {
 			n = 0
 		}
 		if n > highest {
@@ -145,25 +145,25 @@ func (q *pendingHandshakes) victim() (victim *handshake) {
 }
 
 // finish removes h. It returns false if h has already been evicted.
-func (q *pendingHandshakes) finish(h *handshake) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
+func (p *pendingHandshakes) finish(h *handshake) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if h.removed {
 		return false
 	}
-	q.remove(h)
+	p.remove(h)
 	select {
-	case q.freed <- struct{}{}:
+	case p.freed <- struct{}{}:
 	default:
 	}
 	return true
 }
 
-func (q *pendingHandshakes) remove(h *handshake) {
-	q.queue.Remove(h.element)
+func (p *pendingHandshakes) remove(h *handshake) {
+	p.queue.Remove(h.element)
 	h.removed = true
-	q.perSource[h.source]--
-	if q.perSource[h.source] == 0 {
-		delete(q.perSource, h.source)
+	p.perSource[h.source]--
+	if p.perSource[h.source] == 0 {
+		delete(p.perSource, h.source)
 	}
 }

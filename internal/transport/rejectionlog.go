@@ -51,27 +51,27 @@ func versionError(address string, lowest, highest uint8) error {
 }
 
 // recordTLS reports whether err is a TLS rejection, and records it if so.
-func (r *rejectionLog) recordTLS(address string, err error) bool {
+func (l *rejectionLog) recordTLS(address string, err error) bool {
 	if isTLSRejection(err) {
-		r.add(address, err)
+		l.add(address, err)
 	}
 	return isTLSRejection(err)
 }
 
 // add counts a rejection and logs a warning, at most once per warningInterval and address.
-func (r *rejectionLog) add(address string, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (l *rejectionLog) add(address string, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
 	now := time.Now()
-	r.count++
-	r.latest = err
-	r.latestAt = now
-	maps.DeleteFunc(r.warned, func(_ string, at time.Time) bool { return now.Sub(at) >= warningInterval })
-	if _, ok := r.warned[address]; ok || len(r.warned) >= maxTrackedAddrs {
+	l.count++
+	l.latest = err
+	l.latestAt = now
+	maps.DeleteFunc(l.warned, func(_ string, at time.Time) bool { return now.Sub(at) >= warningInterval })
+	if _, ok := l.warned[address]; ok || len(l.warned) >= maxTrackedAddrs {
 		return
 	}
-	r.warned[address] = now
-	r.warn(address, err)
+	l.warned[address] = now
+	l.warn(address, err)
 }
 
 func isTLSRejection(err error) bool {
@@ -100,11 +100,11 @@ func (p *Port) VersionMismatch() error {
 }
 
 // read returns the number of rejections, and the latest reason if it is younger than rejectionTTL.
-func (r *rejectionLog) read() (count uint64, latest error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if time.Since(r.latestAt) < rejectionTTL {
-		latest = r.latest
+func (l *rejectionLog) read() (count uint64, latest error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.latestAt) < rejectionTTL {
+		latest = l.latest
 	}
-	return r.count, latest
+	return l.count, latest
 }

@@ -57,28 +57,28 @@ type budget struct {
 }
 
 // Report records a member's budget.
-func (b *Tracker) Report(metadata *group.Replica, id transport.NodeID, bytes int64) {
-	b.update(metadata, id, budget{bytes: bytes})
+func (t *Tracker) Report(metadata *group.Replica, id transport.NodeID, bytes int64) {
+	t.update(metadata, id, budget{bytes: bytes})
 }
 
-func (b *Tracker) update(metadata *group.Replica, id transport.NodeID, n budget) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.nodes[id] != n && memory.IsPlausible(n.bytes) {
-		b.setLocked(metadata, id, n)
+func (t *Tracker) update(metadata *group.Replica, id transport.NodeID, n budget) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.nodes[id] != n && memory.IsPlausible(n.bytes) {
+		t.setLocked(metadata, id, n)
 	}
 }
 
 // setLocked records a node's budget and proposes the resulting limit. It returns all budgets in ascending order.
 // The caller must hold mu.
-func (b *Tracker) setLocked(metadata *group.Replica, id transport.NodeID, n budget) []command.Budget {
-	if b.nodes == nil {
-		b.nodes = make(map[transport.NodeID]budget)
+func (t *Tracker) setLocked(metadata *group.Replica, id transport.NodeID, n budget) []command.Budget {
+	if t.nodes == nil {
+		t.nodes = make(map[transport.NodeID]budget)
 	}
-	b.nodes[id] = n
+	t.nodes[id] = n
 	settled := metadata.Proposer.IsLimitSettled()
 	committedLimit := metadata.State().Budget()
-	all := b.sorted(metadata.Servers(), committedLimit)
+	all := t.sorted(metadata.Servers(), committedLimit)
 	if len(all) == 0 {
 		return nil
 	}
@@ -97,15 +97,15 @@ func (b *Tracker) setLocked(metadata *group.Replica, id transport.NodeID, n budg
 // sorted returns the budgets of members and joining nodes in ascending order, and deletes those of all
 // other nodes. If a member has not reported its budget yet, the result includes the current limit in its
 // place, because that member may not have room for more.
-func (b *Tracker) sorted(members group.Servers, limit command.Budget) (all []command.Budget) {
-	for _, id := range slices.Sorted(maps.Keys(b.nodes)) {
-		if n := b.nodes[id]; time.Now().Before(n.expiry) || members.Contains(id) {
+func (t *Tracker) sorted(members group.Servers, limit command.Budget) (all []command.Budget) {
+	for _, id := range slices.Sorted(maps.Keys(t.nodes)) {
+		if n := t.nodes[id]; time.Now().Before(n.expiry) || members.Contains(id) {
 			all = append(all, command.Budget{Member: string(id), Bytes: n.bytes})
 		} else {
-			delete(b.nodes, id)
+			delete(t.nodes, id)
 		}
 	}
-	if slices.ContainsFunc(members.IDs(), func(id transport.NodeID) bool { return b.nodes[id].bytes == 0 }) {
+	if slices.ContainsFunc(members.IDs(), func(id transport.NodeID) bool { return t.nodes[id].bytes == 0 }) {
 		all = append(all, limit)
 	}
 	sort.SliceStable(all, func(i, j int) bool { return all[i].Bytes < all[j].Bytes })
@@ -115,10 +115,10 @@ func (b *Tracker) sorted(members group.Servers, limit command.Budget) (all []com
 // Reconcile updates the limit to match the current members. It warns once if a single member's budget
 // lowers the maximum write size of the whole cluster. It ignores differences of up to 10 %, because
 // machines of the same type vary slightly in memory.
-func (b *Tracker) Reconcile(metadata *group.Replica, log hclog.Logger) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	all := b.setLocked(metadata, metadata.ID(), budget{bytes: metadata.Budget().Capacity})
+func (t *Tracker) Reconcile(metadata *group.Replica, log hclog.Logger) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	all := t.setLocked(metadata, metadata.ID(), budget{bytes: metadata.Budget().Capacity})
 	if metadata.IsDurable() || len(all) < 2 {
 		return
 	}
@@ -134,13 +134,13 @@ func (b *Tracker) Reconcile(metadata *group.Replica, log hclog.Logger) {
 	maxWriteWithoutNode := maxWrite(all[1])
 	switch {
 	case 10*maxWriteWithNode >= 9*maxWriteWithoutNode:
-		b.lastWarnedNode = ""
-		b.smallNode = ""
-	case b.smallNode != node:
-		b.smallNode = node
-		b.smallSince = time.Now()
-	case b.lastWarnedNode != node && time.Since(b.smallSince) >= smallBudgetGrace:
-		b.lastWarnedNode = node
+		t.lastWarnedNode = ""
+		t.smallNode = ""
+	case t.smallNode != node:
+		t.smallNode = node
+		t.smallSince = time.Now()
+	case t.lastWarnedNode != node && time.Since(t.smallSince) >= smallBudgetGrace:
+		t.lastWarnedNode = node
 		log.Warn("small memory budget limits the cluster's maximum write size",
 			"event", "write_size_limited", "node", node, "max_write_bytes", maxWriteWithNode,
 			"max_write_bytes_without_node", maxWriteWithoutNode)
@@ -156,7 +156,7 @@ func (e TooSmallError) Error() string { return string(e) }
 // ShrinkToFit lowers the memory limit to the budget of a joining node, and waits until the cached data fits
 // in that budget. If the pinned (non-evictable) entries alone do not fit, it rejects the node without
 // evicting anything.
-func (b *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id transport.NodeID, bytes int64) error {
+func (t *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id transport.NodeID, bytes int64) error {
 	if !memory.IsPlausible(bytes) {
 		return fmt.Errorf("memory budget of %d bytes is below the minimum", bytes)
 	}
@@ -173,7 +173,7 @@ func (b *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id t
 				"the entries that are never evicted, which use %d", bytes, account.Pinned))
 		case !proposed:
 			proposed = true
-			b.update(metadata, id, budget{bytes, time.Now().Add(pendingBudgetTTL)})
+			t.update(metadata, id, budget{bytes, time.Now().Add(pendingBudgetTTL)})
 		case settled && account.Limit <= bytes && metadata.HasQuorum(ctx): // a deposed leader's limit may be stale
 			return nil
 		}
