@@ -23,7 +23,7 @@ import (
 )
 
 // minRestartBackoff and maxRestartBackoff bound the delay before the node rejoins its cluster as a new
-// incarnation, that is, under a new Raft server ID. The delay doubles each time, because whatever stopped
+// incarnation, that is, under a new node ID. The delay doubles each time, because whatever stopped
 // one incarnation immediately is likely to stop the next one too.
 const (
 	minRestartBackoff = 10 * time.Millisecond

@@ -7,7 +7,7 @@
 //
 // The nodes exchange incarnations because the requests on a connection are addressed to a single
 // incarnation. A node that has lost its log and its recorded vote could vote twice in one term, so it must
-// take a new incarnation.
+// take a new incarnation. A node's name and its incarnation form its [NodeID].
 //
 // # Protection against unknown clients
 //

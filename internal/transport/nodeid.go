@@ -86,7 +86,7 @@ func Names(ids []NodeID) (names []string) {
 	return names
 }
 
-// NodeIDStrings converts ids for users, who know a NodeID as a string.
+// NodeIDStrings converts ids to strings, for messages and the public API.
 func NodeIDStrings(ids []NodeID) (texts []string) {
 	for _, id := range ids {
 		texts = append(texts, string(id))

@@ -46,7 +46,7 @@ const (
 )
 
 // A Budget describes the memory that a Raft group may use for cache entries. Bytes is the budget of the
-// member that has the smallest one. Member is that member's Raft server ID, for diagnostics only.
+// member that has the smallest one. Member is that member's node ID, for diagnostics only.
 type Budget struct {
 	Member string
 	Bytes  int64

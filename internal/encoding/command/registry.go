@@ -11,7 +11,7 @@ import (
 const (
 	// MaxSchemas is the maximum number of schema versions that a process registers for one map.
 	MaxSchemas = 16
-	// maxMemberLength is the maximum length of a server ID, in bytes.
+	// maxMemberLength is the maximum length of a node ID, in bytes.
 	maxMemberLength = 512
 )
 
@@ -60,10 +60,10 @@ func ReadOptionSet(c *codec.Reader) (s OptionSet) {
 }
 
 // A Process identifies one run of a program as one cluster member. Neither field suffices alone: a member
-// with a data directory keeps its server ID across restarts, and a process that rejoins the cluster gets a
-// new server ID.
+// with a data directory keeps its node ID across restarts, and a process that rejoins the cluster gets a
+// new node ID.
 type Process struct {
-	Member string // the member's Raft server ID
+	Member string // the member's node ID
 	Origin uint64 // identifies the process; see Batch.Origin
 }
 

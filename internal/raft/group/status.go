@@ -9,8 +9,8 @@ import (
 
 // Role describes a node's current role in its cluster.
 type Role struct {
-	ID       string // this node's server ID; empty between incarnations and after shutdown
-	Leader   string // the leader's server ID; empty if unknown
+	ID       string // this node's node ID; empty between incarnations and after shutdown
+	Leader   string // the leader's node ID; empty if unknown
 	Term     uint64
 	State    raft.RaftState
 	Member   bool                // the node is in the Raft configuration

@@ -34,7 +34,7 @@ const (
 type Event struct {
 	Origin  uint64    `msgpack:"origin"` // a random ID of the process that added the event
 	Seq     uint64    `msgpack:"seq"`    // counts the events of one Origin, from 1
-	Node    string    `msgpack:"node"`   // the node's server ID at that time
+	Node    string    `msgpack:"node"`   // the node's node ID at that time
 	At      time.Time `msgpack:"time"`
 	Level   int8      `msgpack:"severity"` // as in log/slog
 	Name    string    `msgpack:"name"`
