@@ -4,12 +4,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // A leader that removed leaving nodes must respond to them before it closes.
 func TestLeaveWaitsForPendingLeaveResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newTestMember("a:1", 1)
+		noCluster := &group.Replica{Identity: new(group.Identity)}
+		m := &Member{local: &local{cfg: Config{Process: new(Process)}, metadata: noCluster}}
 		m.cfg.Process.pendingLeaves.add()
 		time.AfterFunc(50*time.Millisecond, m.cfg.Process.pendingLeaves.done)
 		start := time.Now()

@@ -6,13 +6,8 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/hashicorp/go-hclog"
-
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
-	"github.com/inelpandzic/imdgo/internal/membership/discovery"
-	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/testutil/golden"
-	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 func TestEveryMethodHasAHandler(t *testing.T) {
@@ -44,16 +39,6 @@ func FuzzMessages(f *testing.F) {
 			}
 		}
 	})
-}
-
-// newTestMember returns a member without a cluster.
-func newTestMember(name string, incarnation transport.Incarnation, seeds ...string) *Member {
-	metadata := &group.Replica{Identity: &group.Identity{Name: name, Incarnation: incarnation}}
-	return New(Config{
-		Settings: Settings{Members: seeds, Seeds: discovery.NewSeeds(discovery.Host{}, seeds)},
-		Log:      hclog.NewNullLogger(),
-		Process:  new(Process),
-	}, metadata)
 }
 
 // Only the connection identifies the sender, so no member can lower another's memory budget, drain it, or
