@@ -116,20 +116,6 @@ func (logs *ChangeLogs) borrowed() int64 {
 	return max(min(logs.bytes-logs.limit, logs.expiredBytes, logs.freeBytes), 0)
 }
 
-// Watch returns a [ChangeLog] that records the map's changes for as long as the map has the given
-// type. For imdgo's internal maps, the log signals that something changed but retains no changes.
-func (t *Table) Watch(kind command.MapType) *ChangeLog {
-	defer t.balancer.local.Shrink()
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	l := &ChangeLog{Changed: make(chan struct{}, 1), table: t, mapType: kind, changes: Changes{First: 1}}
-	l.publish()
-	t.changeLogs.all = append(t.changeLogs.all, l)
-	t.logs = append(t.logs, l)
-	t.balancer.rebalance()
-	return l
-}
-
 // Close stops recording and releases the log's memory.
 func (l *ChangeLog) Close() {
 	logs := l.table.changeLogs
@@ -219,17 +205,6 @@ func (s *mapState) record(kind ChangeKind, e *store.Entry, v, displaced *store.V
 		l.markModified()
 		l.changes.List = append(l.changes.List, c)
 		l.addBytes(c.Kind, int64(c.cost))
-	}
-}
-
-// resyncLogs forces the map's watchers to reread it, because its state was replaced. If a write has just
-// created the map, created is its new state, and only watchers that expect a different map type must
-// reread.
-func (t *Table) resyncLogs(created *mapState) {
-	for _, l := range t.logs {
-		if created == nil || created.mapType != l.mapType {
-			l.resync()
-		}
 	}
 }
 

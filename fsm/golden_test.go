@@ -65,37 +65,6 @@ func TestGoldenLog(t *testing.T) {
 	}
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func snapshotOf(t *testing.T, m *Machine) []byte {
-	view, err := m.View()
-	must(t, err)
-	defer view.Close()
-	var b bytes.Buffer
-	_, err = view.WriteTo(&b)
-	must(t, err)
-	return b.Bytes()
-}
-
-// restoreMachine builds the state of a snapshot.
-func restoreMachine(stream []byte) (*Machine, error) {
-	b := NewBuilder()
-	var d *snapshot.Decoder
-	d = snapshot.NewDecoder(func(record []byte) error {
-		b.SetProtocolVersion(d.ProtocolVersion())
-		return b.Record(record)
-	})
-	_, _ = d.Write(stream) // Close returns the error
-	m := New(nil)
-	m.Adopt(b)
-	return m, d.Close()
-}
-
 func restoredHash(t *testing.T, stream []byte) uint64 {
 	m, err := restoreMachine(stream)
 	must(t, err)
@@ -234,4 +203,37 @@ func TestNewerProtocolVersionIsRejected(t *testing.T) {
 func borrowingWrites() []op {
 	return []op{declarePolicy("locks", command.NoEviction), put(mapNamed("locks"), "k", 1000),
 		put(mapNamed("pages"), "k", 3000)}
+}
+
+// The same log produces the same state on every architecture, because a cluster can mix 32-bit and 64-bit
+// nodes. Also run this test with GOARCH=386.
+func TestStateIsEqualOnEveryArchitecture(t *testing.T) {
+	wantState(t, command.S3FIFO, 27, 0xb4300058c646f98a)
+	wantState(t, command.LRU, 21, 0x4c594335161d863a)
+}
+
+func wantState(t *testing.T, policy command.Policy, entries int, hash uint64) {
+	t.Helper()
+	r := newReplica(t)
+	decisions := command.Decisions{Limit: command.Budget{Member: "n1", Bytes: 10_000}}
+	for i := range 200 {
+		if i > 0 { // the entry may evict all earlier writes, oldest first
+			decisions.Victims.Add(sessions.Name, fmt.Sprint("key", i-1), uint64(i))
+			decisions.Victims.Done()
+		}
+		timestamp := int64(i+1) * second
+		part := batchOf(1, uint64(i+1), uint64(i+1), timestamp, set(fmt.Sprint("key", i), zeros[:i], explicitTTL(hour)))
+		batches := []command.Batch{part}
+		if i == 100 && policy != command.S3FIFO { // the map is full by now
+			batches = append(batches, batchOf(2, 1, 1, timestamp, command.AppendDeclare(nil, timeout, sessions,
+				[]command.Option{{Field: command.FieldPolicy, Value: uint64(policy)}})))
+		}
+		if err := r.Apply(uint64(i+1), entryOf(timestamp, timestamp, &decisions, batches...)); err != nil {
+			t.Fatal(err)
+		}
+		decisions.Limit = command.Budget{}
+	}
+	if n, h := r.Account().Entries, r.hash(); n != entries || h != hash {
+		t.Errorf("%d entries and the state hash %#x, want %d and %#x", n, h, entries, hash)
+	}
 }

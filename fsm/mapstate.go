@@ -2,7 +2,8 @@ package fsm
 
 import (
 	"math"
-	"slices"
+	"time"
+	"unsafe"
 
 	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -44,149 +45,12 @@ func newMapState(st *state, w *worklist, name string, kind command.MapType, opti
 	return s
 }
 
-// worklist tracks the maps that need maintenance, so that idle maps add no cost to a log entry. The
-// machine's mutex guards it.
-type worklist struct {
-	expiries  *store.ExpiryQueue
-	busy      []*mapState           // maps that need maintenance after the current log entry
-	evictable store.Heap[*mapState] // maps with evictable entries, by descending age
-	proposing []*mapState           // maps that are proposing victims for the next log entry
-	rankedAt  uint64                // state version at which the ages in evictable are computed
-	scratch   []*store.Entry        // reused by all index rebuilds
-}
-
-func newWorklist() *worklist { return &worklist{expiries: new(store.ExpiryQueue)} }
-
-// finishMaps does the maintenance of the busy maps.
-func (w *worklist) finishMaps() {
-	w.busy = slices.DeleteFunc(w.busy, func(s *mapState) bool {
-		s.busy = s.finish()
-		return !s.busy
-	})
-}
-
-// worklistItem holds the fields that the [worklist] needs in each map.
-type worklistItem struct {
-	worklist *worklist
-	busy     bool  // the map is in worklist.busy
-	heapPos  int32 // 1-based position in worklist.evictable; 0 if absent
-
-	// The results of the policy's Oldest and Penalty methods, as last cached by worklist.oldestMap, or 0.
-	oldest  uint64
-	penalty float64
-
-	cleared bool // the map was cleared or dropped, and needs no more maintenance
-}
-
-// victimSelection holds a map's eviction state.
-type victimSelection struct {
-	policy      eviction.Policy[*store.Entry] // nil if entries are never evicted
-	remoteReads eviction.RemoteReads
-	victimRuns  runRange
-	proposed    proposal
-
-	// The leader's growth estimates for the map's own limits. They are not replicated.
-	byteGrowth, entryGrowth growthEstimate
-}
-
-// proposal tracks the victims (entries to evict) that the leader proposes from one map for the next log
-// entry.
-type proposal struct {
-	next        func() (*store.Entry, bool) // pulls the next victim; nil if the policy is iterated directly
-	stop        func()
-	count, cost int64
-}
-
-func (s *mapState) newPolicy() eviction.Policy[*store.Entry] {
-	config := eviction.Config{Clock: func() uint64 { return s.state.version }, Remote: &s.remoteReads}
-	switch s.limits.policy {
-	case command.NoEviction, command.Essential:
-		return nil
-	case command.LRU:
-		return eviction.NewLRU[*store.Entry](config)
-	default:
-		return eviction.NewS3FIFO[*store.Entry](config)
-	}
-}
-
-// Before implements [store.HeapItem].
-func (s *mapState) Before(other *mapState) bool { return s.age() > other.age() }
-
-// age returns the number of versions by which the map's oldest entry precedes worklist.rankedAt, multiplied
-// by the map's eviction penalty. The map with the highest age is evicted from first.
-func (s *mapState) age() float64 {
-	return float64(int64(s.worklist.rankedAt-s.oldest)) * max(s.penalty, 1)
-}
-
-// HeapIndex implements [store.HeapItem].
-func (s *mapState) HeapIndex() *int32 { return &s.heapPos }
-
-// markBusy schedules the map for maintenance after the current log entry.
-func (s *mapState) markBusy() {
-	if !s.busy {
-		s.busy = true
-		s.worklist.busy = append(s.worklist.busy, s)
-	}
-}
-
-// finish does the maintenance that follows a log entry. It reports whether the map needs more after the
-// next log entry, even if it is not written.
-func (s *mapState) finish() (more bool) {
-	if s.cleared {
-		return false
-	}
-	s.byteGrowth.update()
-	s.entryGrowth.update()
-	s.worklist.scratch = s.entries.Rebuild(s.worklist.scratch)
-	if s.policy != nil && s.policy.Len() > 0 && s.heapPos == 0 {
-		s.worklist.evictable.Update(s)
-	}
-	return s.entries.Rebuilding() || s.needsShrinking() || !s.limits.unlimited() && !s.byteGrowth.idle()
-}
-
-// setPolicy changes the eviction policy. The new policy receives all entries in insertion order, as after a
-// restore, which takes a few hundred milliseconds per million entries. If the new policy costs more, the
-// map may exceed its own limits and the budget until the leader has evicted the excess.
-func (s *mapState) setPolicy(p command.Policy) {
-	if p == s.limits.policy {
-		return
-	}
-	old, cost := s.policy, s.cost+s.entries.Len()*(policyCost(p)-policyCost(s.limits.policy))
-	s.addCost(-s.cost) // subtract and re-add the cost, since the entries may become pinned or evictable
-	s.limits.policy = p
-	s.policy = s.newPolicy()
-	s.entries.Each(func(e *store.Entry) {
-		if old != nil {
-			old.Remove(e)
-		}
-		if s.policy != nil {
-			s.policy.Restore(e)
-		}
-	})
-	s.addCost(cost)
-	s.state.limit = max(s.state.limit, s.state.used) // raised until the excess is evicted; see adjustLimit
-}
-
-// overLimits reports whether the map exceeds its own limits. That happens if the limits were
-// declared when the map was already larger.
-func (s *mapState) overLimits() bool {
-	return s.entries.Len() > s.limits.entries || s.cost > s.limits.bytes
-}
-
-// needsShrinking reports whether entries must be evicted because one of the map's limits was lowered.
-func (s *mapState) needsShrinking() bool { return s.policy != nil && !s.cleared && s.overLimits() }
-
-// addCost adds cost to the memory account. A negative cost means freed memory.
-func (s *mapState) addCost(cost int64) {
-	s.cost += cost
-	s.state.used += cost
-	if s.policy == nil {
-		s.state.pinned += cost
-	}
-}
-
 // find returns the entry of key, or nil.
 func (s *mapState) find(key []byte) *store.Entry { return s.entries.Get(alias(key)) }
+
+// alias returns b as a string without a copy. Use the string for lookups only. A stored alias
+// would keep the whole log entry in memory, and would change when the buffer is reused.
+func alias(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 // findLive returns the entry of key, unless the entry has expired at the applied clock. An expired
 // entry is absent to every operation, even while it is still in memory.
@@ -196,18 +60,6 @@ func (s *mapState) findLive(key []byte) (*store.Entry, *store.Value) {
 		return e, v
 	}
 	return nil, nil
-}
-
-// removeExpired removes those of the given entries that have expired, which frees their memory like that of
-// any other expired entry. It reports whether there were any.
-func (s *mapState) removeExpired(entries []*store.Entry) (removed bool) {
-	for _, e := range entries {
-		if s.state.liveValue(e) == nil {
-			s.remove(e)
-			removed = true
-		}
-	}
-	return removed
 }
 
 // expiryFor returns the expiry time of an entry written now, or 0 if it never expires. The operation's
@@ -227,16 +79,6 @@ func (s *mapState) expiryFor(ttl command.TTL) int64 {
 		return clock + d
 	}
 	return math.MaxInt64
-}
-
-// growthOf returns the growth of the map if an entry of the given [store.TaggedCost] is written. e is the
-// existing entry, or nil.
-func (s *mapState) growthOf(e *store.Entry, cost int64) growth {
-	cost += s.overhead()
-	if e == nil {
-		return growth{bytes: cost, entries: 1, writtenBytes: cost, writtenEntries: 1}
-	}
-	return growth{bytes: cost - s.costOf(e), writtenBytes: cost, writtenEntries: 1}
 }
 
 // put writes an entry. If e is nil, put creates the entry. It copies key, data and tags. The caller
@@ -315,6 +157,25 @@ func (s *mapState) remove(e *store.Entry) {
 	s.discard(e, Deleted)
 }
 
+// expire removes an expired entry.
+func (s *mapState) expire(e *store.Entry) {
+	s.table.removalCounts.expired.Add(1)
+	s.table.removalCounts.expiryLag.Add(time.Duration(s.state.clock-e.Value().Expiry()), 1)
+	s.remove(e)
+}
+
+// removeExpired removes those of the given entries that have expired, which frees their memory like that of
+// any other expired entry. It reports whether there were any.
+func (s *mapState) removeExpired(entries []*store.Entry) (removed bool) {
+	for _, e := range entries {
+		if s.state.liveValue(e) == nil {
+			s.remove(e)
+			removed = true
+		}
+	}
+	return removed
+}
+
 // evict evicts the entry for key and reports whether it did. version is the version that the entry had when
 // the leader chose it as a victim. The entry is spared if it has been written since, or if it is in
 // overwritten, the entries that the current operation replaces.
@@ -352,21 +213,78 @@ func (s *mapState) clear() {
 	s.cleared = true
 }
 
-// growth describes the effect of an operation on the size of a map.
-type growth struct {
-	bytes          int64 // cost of the new entries minus cost of the replaced ones
-	entries        int64 // number of added entries
-	writtenBytes   int64 // cost of all written entries, without deducting the replaced ones
-	writtenEntries int64 // number of written entries, whether added or replaced
+// setOptions replaces all options of the map with the effective ones.
+func (s *mapState) setOptions(r Registration) {
+	o := r.Options()
+	s.declared = r.isDeclared()
+	s.ttl = declaredTTL{nanoseconds: int64(o[command.FieldTTL].Value), declared: o[command.FieldTTL].Valid}
+	s.limits.entries = limitOrMax(o[command.FieldEntries].Value)
+	s.limits.bytes = limitOrMax(o[command.FieldBytes].Value)
+	s.setPolicy(command.Policy(o[command.FieldPolicy].Value))
+	s.markBusy()
 }
 
-func (g *growth) add(h growth) {
-	g.bytes += h.bytes
-	g.entries += h.entries
-	g.writtenBytes += h.writtenBytes
-	g.writtenEntries += h.writtenEntries
+// setPolicy changes the eviction policy. The new policy receives all entries in insertion order, as after a
+// restore, which takes a few hundred milliseconds per million entries. If the new policy costs more, the
+// map may exceed its own limits and the budget until the leader has evicted the excess.
+func (s *mapState) setPolicy(p command.Policy) {
+	if p == s.limits.policy {
+		return
+	}
+	old, cost := s.policy, s.cost+s.entries.Len()*(policyCost(p)-policyCost(s.limits.policy))
+	s.addCost(-s.cost) // subtract and re-add the cost, since the entries may become pinned or evictable
+	s.limits.policy = p
+	s.policy = s.newPolicy()
+	s.entries.Each(func(e *store.Entry) {
+		if old != nil {
+			old.Remove(e)
+		}
+		if s.policy != nil {
+			s.policy.Restore(e)
+		}
+	})
+	s.addCost(cost)
+	s.state.limit = max(s.state.limit, s.state.used) // raised until the excess is evicted; see adjustLimit
 }
 
-// runRange locates the first and last [victimRun] of one map in victims.runs, as 1-based indexes; 0 means
-// none. A log entry may contain runs of every map, so a linear search would be too slow.
-type runRange struct{ first, last int }
+func (s *mapState) newPolicy() eviction.Policy[*store.Entry] {
+	config := eviction.Config{Clock: func() uint64 { return s.state.version }, Remote: &s.remoteReads}
+	switch s.limits.policy {
+	case command.NoEviction, command.Essential:
+		return nil
+	case command.LRU:
+		return eviction.NewLRU[*store.Entry](config)
+	default:
+		return eviction.NewS3FIFO[*store.Entry](config)
+	}
+}
+
+// addCost adds cost to the memory account. A negative cost means freed memory.
+func (s *mapState) addCost(cost int64) {
+	s.cost += cost
+	s.state.used += cost
+	if s.policy == nil {
+		s.state.pinned += cost
+	}
+}
+
+// costOf returns the bytes that an entry of the map counts against the memory budget.
+func (s *mapState) costOf(e *store.Entry) int64 { return e.Cost() + s.overhead() }
+
+// overhead returns the bytes that the protocol version and the map's policy add to each [store.Cost].
+func (s *mapState) overhead() int64 {
+	return surcharge(s.state.protocolVersion) + policyCost(s.limits.policy)
+}
+
+// lruCost is the additional memory of an entry under the LRU policy, in bytes. BenchmarkBytesPerEntry in
+// package eviction measures 87 to 115 bytes for LRU, 99 on average. The default policy averages 5 bytes,
+// which [store.Cost] already includes. Like that cost, lruCost must not change within a protocol version.
+const lruCost = 96
+
+// policyCost returns the bytes that a policy adds to the [store.Cost] of each entry.
+func policyCost(p command.Policy) int64 {
+	if p == command.LRU {
+		return lruCost
+	}
+	return 0
+}

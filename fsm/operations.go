@@ -3,6 +3,8 @@ package fsm
 import (
 	"bytes"
 	"cmp"
+	"encoding/binary"
+	"errors"
 	"math"
 	"slices"
 	"sync/atomic"
@@ -10,6 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/store"
 )
 
@@ -111,6 +114,33 @@ func (x *executor) set(s *mapState, op *command.Op) command.Result {
 		h.Expiry, h.Birth = old.Expiry(), old.Birth()
 	}
 	s.put(e, op.Key, op.Value, op.Tags, h)
+	return result
+}
+
+// increment adds to an integer. The sum is returned in the result's Version field, so a duplicate request
+// receives the original sum.
+func (x *executor) increment(s *mapState, op *command.Op) command.Result {
+	var old []byte
+	if _, v := s.findLive(op.Key); v != nil {
+		switch f := v.Format(); {
+		case f.Conflicts(op.Format):
+			return command.Result{Code: command.SchemaMismatch, Version: uint64(f.Schema())}
+		case value.Encoding(f.Encoding()) == value.Raw:
+			return command.Result{Code: command.NotInteger}
+		}
+		old, op.Tags = v.Bytes(), v.Tags()
+	}
+	encoded, sum, err := value.Integer(op.Integer).Add(x.buffer[:0], old, op.Delta)
+	if x.buffer = encoded; errors.Is(err, value.ErrOverflow) {
+		return command.Result{Code: command.Overflow}
+	} else if err != nil {
+		return command.Result{Code: command.NotInteger}
+	}
+	op.Value = encoded
+	result := x.set(s, op)
+	if result.Code == command.Applied {
+		result.Version = sum
+	}
 	return result
 }
 
@@ -232,6 +262,46 @@ func (x *executor) deleteIfVersion(s *mapState, op *command.Op) command.Result {
 	x.history.recordRemoval(s.nameHash, e.Hash(), x.state.nextVersion().Version)
 	s.remove(e)
 	return command.Result{Code: command.Applied}
+}
+
+// deleteTagged removes every entry, in any map, that carries one of the operation's tags.
+func (x *executor) deleteTagged(op *command.Op) command.Result {
+	version := x.state.nextVersion().Version
+	op.Keys(func(tag []byte) { x.state.tagHistory.Add(version, binary.BigEndian.Uint64(tag), x.state.target) })
+	for _, s := range x.state.maps {
+		if s.entries.FirstTagged() != nil {
+			op.Keys(func(key []byte) {
+				tag := binary.BigEndian.Uint64(key)
+				for e := s.entries.FirstWithTag(tag); e != nil; e = s.entries.FirstWithTag(tag) {
+					x.invalidate(s, e, version)
+				}
+			})
+		}
+	}
+	return command.Result{Code: command.Applied}
+}
+
+// clearTagged removes every tagged entry, in any map.
+func (x *executor) clearTagged() command.Result {
+	version := x.state.nextVersion().Version
+	x.state.tagHistory.addAll(version)
+	for _, s := range x.state.maps {
+		for e := s.entries.FirstTagged(); e != nil; e = s.entries.FirstTagged() {
+			x.invalidate(s, e, version)
+		}
+	}
+	return command.Result{Code: command.Applied}
+}
+
+// invalidate removes an entry and records the removal as a Delete of its key would, so that a reload of the
+// key that is already running cannot store the entry again.
+func (x *executor) invalidate(s *mapState, e *store.Entry, version uint64) {
+	x.history.recordRemoval(s.nameHash, e.Hash(), version)
+	s.remove(e)
+	x.invalidations.Add(1)
+	for _, l := range s.table.logs {
+		l.resyncIfTooLarge() // one invalidation can remove any number of entries
+	}
 }
 
 func (x *executor) setTTL(s *mapState, op *command.Op) command.Result {

@@ -1,17 +1,12 @@
 package fsm
 
 import (
-	"fmt"
 	"math"
-	"runtime"
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/store"
-	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
-
-var noTTL = command.TTL{}
 
 func TestConditionalWrites(t *testing.T) {
 	r := newReplica(t)
@@ -196,154 +191,6 @@ func TestClearEmptiesOneMap(t *testing.T) {
 		t.Error("HasExpiringEntries returned true after Clear")
 	}
 	expect(t, "next version", r.do(0, set("a", "1", noTTL)), command.Applied, 4)
-}
-
-// A reader can get a map's table before the map exists, and the table remains valid afterwards.
-func TestTableExistsBeforeItsMap(t *testing.T) {
-	r := newReplica(t)
-	before := r.hash()
-	table := r.Table(sessions.Name)
-	if _, exists := table.Kind(); exists || table.Len() != 0 || table.Name() != sessions.Name {
-		t.Error("the map exists before the first write")
-	}
-	if e, v := table.Lookup(sessions.Type, "k"); e != nil || v != nil {
-		t.Error("the missing map has an entry")
-	}
-	table.Walk(func(*store.Entry, *store.Value) bool { t.Error("the missing map has an entry"); return true })
-	if r.hash() != before {
-		t.Error("the lookup changed the state")
-	}
-	r.do(0, set("k", "v", noTTL))
-	if kind, exists := table.Kind(); !exists || kind != sessions.Type || table.Len() != 1 {
-		t.Error("the table does not show the written entry")
-	}
-	if r.Table(sessions.Name) != table {
-		t.Error("a second call of Table returned another pointer")
-	}
-}
-
-func TestWalkStopsWhenYieldReturnsFalse(t *testing.T) {
-	r := newReplica(t)
-	r.do(0, setMany(noTTL, "a", "1", "b", "2", "c", "3"))
-	n := 0
-	r.Table(sessions.Name).Walk(func(*store.Entry, *store.Value) bool { n++; return n < 2 })
-	if n != 2 {
-		t.Errorf("Walk yielded %d entries, want 2", n)
-	}
-}
-
-// A caller receives the result of its write while the log entry is still being applied, and calls Index.
-func TestIndexIncludesDeliveredWrites(t *testing.T) {
-	asked := make(chan uint64, 1)
-	var m *Machine
-	m = New(func(uint64, uint64, []command.Result, int64) {
-		go func() { asked <- m.Index() }()
-		for range 1000 {
-			runtime.Gosched() // if Index did not wait, it would now return before the log entry is applied
-		}
-	})
-	for index := uint64(1); index < 10; index++ {
-		batch := batchOf(alice, index, index, 1, set("k", "v", noTTL))
-		if err := m.Apply(index, entryOf(1, 0, nil, batch)); err != nil {
-			t.Fatal(err)
-		}
-		if got := <-asked; got != index {
-			t.Errorf("after a write in log entry %d, Index returned %d", index, got)
-		}
-	}
-}
-
-// A walk yields a key. The key is then removed and added again at the end of the sequence, which the walk
-// has not reached yet.
-func TestWalkYieldsNoKeyTwice(t *testing.T) {
-	testtier.Standard(t)
-	const entries = manyEntries + segmentSize/2 // new entries join the last segment
-	for name, again := range map[string]func(key string) []op{
-		"deleted": func(key string) []op { return []op{del(key), set(key, "new", noTTL)} },
-		"expired": func(key string) []op { return []op{set(key, "new", explicitTTL(1)), setIfAbsent(key, "newer")} },
-		"cleared": func(key string) []op { return []op{clearMap(), set(key, "new", noTTL)} },
-	} {
-		r := newReplica(t)
-		fill(r, entries, func(int) int64 { return 0 })
-		yielded := make(map[string]int)
-		r.Table(sessions.Name).Walk(func(e *store.Entry, _ *store.Value) bool {
-			yielded[e.Key()]++
-			for _, o := range again(e.Key()) {
-				r.do(r.Clock()+1, o)
-			}
-			return true
-		})
-		for key, n := range yielded {
-			if n > 1 {
-				t.Fatalf("%s: Walk yielded %q %d times, want once", name, key, n)
-			}
-		}
-		if len(yielded) != entries {
-			t.Errorf("%s: Walk yielded %d of %d entries", name, len(yielded), entries)
-		}
-	}
-}
-
-func TestResetEmptiesMachine(t *testing.T) {
-	r := newReplica(t)
-	empty := r.hash()
-	table := r.Table(sessions.Name)
-	for range 2 {
-		p := batchOf(alice, 1, 1, 0, set("k", "v", explicitTTL(second)), declareTTL(5))
-		if err := r.Apply(9, entryOf(7, 8, nil, p)); err != nil {
-			t.Fatal(err)
-		}
-		r.expectEntry("k", "v@1 until 1000000007")
-		r.Reset()
-		if r.hash() != empty || r.Index() != 0 || r.Clock() != 0 || r.Planner.HasExpiringEntries() || table.Len() != 0 {
-			t.Error("Reset left some state")
-		}
-		if r.Table(sessions.Name) != table {
-			t.Error("Reset replaced the table")
-		}
-	}
-}
-
-// The caller reuses the buffer of a log entry, and a value must not keep the buffer in memory.
-func TestStateDoesNotAliasLogEntry(t *testing.T) {
-	r := newReplica(t)
-	p := batchOf(alice, 1, 1, 0, set("key", "value", explicitTTL(5)), setMany(noTTL, "a", "1", "b", "2"),
-		setTTL("a", 9),
-		declareTTL(4))
-	entry := entryOf(1, 1, nil, p)
-	if err := r.Apply(1, entry); err != nil {
-		t.Fatal(err)
-	}
-	before := r.hash()
-	for i := range entry {
-		entry[i] = 0xff
-	}
-	if r.hash() != before {
-		t.Error("the state changed with the buffer of the log entry")
-	}
-	r.expectEntry("key", "value@1 until 6")
-	r.expectEntry("a", "1@2 until 10")
-	r.expectEntry("b", "2@2 until 0")
-	for name := range r.tables.byName {
-		if name != sessions.Name {
-			t.Errorf("the name of a map changed to %q", name)
-		}
-	}
-}
-
-// Dropped maps must not leak tables.
-func TestDropLeavesNoTable(t *testing.T) {
-	r := newReplica(t)
-	for i := range 100 {
-		target := command.Target{Name: fmt.Sprint("map", i)}
-		expect(t, "Set", r.do(0, command.AppendSet(nil, command.Set, timeout, target, "k", command.TTL{}, nil, nil)),
-			command.Applied, uint64(2*i+1))
-		expect(t, "Drop", r.do(0, command.AppendDrop(nil, timeout, target.Name)), command.Applied, 0)
-	}
-	expect(t, "Drop of a missing map", r.do(0, command.AppendDrop(nil, timeout, "missing")), command.Applied, 0)
-	if len(r.state.maps) > 0 || len(r.tables.byName) > 0 {
-		t.Errorf("%d tables and %d maps are left, want none", len(r.tables.byName), len(r.state.maps))
-	}
 }
 
 func TestSetManyIfUnchangedOfOneKeyAllocatesLikeSetIfVersion(t *testing.T) {

@@ -9,7 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -280,102 +282,145 @@ func checkDue(t *testing.T, h *history, m *replica) {
 	}
 }
 
-// Every difference between two states changes the hash.
-func TestHashDetectsEveryDifference(t *testing.T) {
-	base := func() *model {
-		h := newHistory(7)
-		for range 40 {
-			h.model.apply(h.randomLogEntry())
-		}
-		m := h.model
-		m.clock += second // later than the deadlines of all results except those added below
-		m.dropExpired()
-		m.limit, m.budget = 1<<30, command.Budget{Member: "n1", Bytes: 1 << 20}
-		m.maps["x"] = &modelMap{
-			kind:     3,
-			declared: true,
-			ttl:      5,
-			limits:   limits{100, 1 << 20, command.LRU},
-			entries: map[string]modelEntry{
-				"k": {version: 2, expiry: m.clock + second, value: "v"}, "l": {version: 3, value: "w"}},
-		}
-		m.origins[99] = &modelOrigin{firstPending: 5, maxNotAfter: m.clock + 9, rows: map[uint64]modelRow{
-			6: {m.clock + 9, command.Result{Code: command.Applied, Version: 3}},
-			7: {m.clock + 8, command.Result{Code: command.ConditionFailed}}}}
-		return m
-	}
-	entry := func(change func(*modelEntry)) func(*model) {
-		return func(m *model) {
-			e := m.maps["x"].entries["k"]
-			change(&e)
-			m.maps["x"].entries["k"] = e
+// The methods below add budgets, limits and victims to the random histories. The machine under test
+// chooses some of the victims, and the others are random.
+
+func (h *history) randomBudget() (b command.Budget) {
+	for h.IntN(12) == 0 {
+		b = command.Budget{Member: []string{"n1", "n2", "n3"}[h.IntN(3)], Bytes: 500 + h.Int64N(5000)}
+		if h.IntN(4) == 0 {
+			b.Bytes = math.MaxInt64
 		}
 	}
-	row := func(change func(*modelRow)) func(*model) {
-		return func(m *model) {
-			r := m.origins[99].rows[7]
-			change(&r)
-			m.origins[99].rows[7] = r
+	return b
+}
+
+func (h *history) randomOptions() (options []command.Option) {
+	ttl := command.Option{Field: command.FieldTTL, Value: uint64(h.randomTTL().Nanoseconds)}
+	if !h.limited {
+		return []command.Option{ttl}
+	}
+	for _, o := range []command.Option{ttl,
+		{Field: command.FieldEntries, Value: h.Uint64N(7)},
+		{Field: command.FieldBytes, Value: h.Uint64N(2) * (200 + h.Uint64N(2000))},
+		{Field: command.FieldPolicy, Value: h.Uint64N(uint64(command.Essential) + 1)}} {
+		if h.IntN(3) == 0 {
+			options = append(options, o)
 		}
 	}
-	hashes := map[uint64]string{}
-	r := rand.New(rand.NewPCG(1, 1))
-	for range 3 { // the hash does not depend on the insertion order
-		_, h := base().buildMachine(r).Hash()
-		hashes[h] = "nothing"
+	return options
+}
+
+// randomVictims returns the leader's victims, mixed with random ones.
+func (h *history) randomVictims() (victims []modelVictim) {
+	if h.leader != nil && h.IntN(4) > 0 {
+		victims = h.leader.proposedVictims(h.Int64N(1000))
 	}
-	if len(hashes) != 1 {
-		t.Fatal("the hash depends on the insertion order")
+	if h.IntN(3) == 0 {
+		return victims
 	}
-	for name, change := range map[string]func(*model){
-		"clock":          func(m *model) { m.clock++ },
-		"wall":           func(m *model) { m.wall++ },
-		"removal":        func(m *model) { m.recordRemoval("x", "gone", 9) },
-		"version":        func(m *model) { m.version++ },
-		"entry version":  entry(func(e *modelEntry) { e.version++ }),
-		"entry deadline": entry(func(e *modelEntry) { e.expiry++ }),
-		"no deadline":    entry(func(e *modelEntry) { e.expiry = 0 }),
-		"entry value":    entry(func(e *modelEntry) { e.value = "u" }),
-		"longer value":   entry(func(e *modelEntry) { e.value = "v\x00" }),
-		"empty value":    entry(func(e *modelEntry) { e.value = "" }),
-		"one entry less": func(m *model) { delete(m.maps["x"].entries, "l") },
-		"one entry more": func(m *model) { m.maps["x"].entries["m"] = modelEntry{version: 1} },
-		"keys swapped":   func(m *model) { e := m.maps["x"].entries; e["k"], e["l"] = e["l"], e["k"] },
-		"key and value": func(m *model) {
-			e := m.maps["x"].entries
-			e["lw"] = modelEntry{version: 3}
-			delete(e, "l")
-		},
-		"kind":            func(m *model) { m.maps["x"].kind++ },
-		"declared ttl":    func(m *model) { m.maps["x"].ttl++ },
-		"no default ttl":  func(m *model) { m.maps["x"].declared = false },
-		"entry limit":     func(m *model) { m.maps["x"].limits.entries++ },
-		"byte limit":      func(m *model) { m.maps["x"].limits.bytes++ },
-		"limits swapped":  func(m *model) { l := &m.maps["x"].limits; l.entries, l.bytes = l.bytes, l.entries },
-		"policy":          func(m *model) { m.maps["x"].limits.policy = command.S3FIFO },
-		"no eviction":     func(m *model) { m.maps["x"].limits.policy = command.NoEviction },
-		"limit":           func(m *model) { m.limit++ },
-		"budget":          func(m *model) { m.budget.Bytes++ },
-		"budget's owner":  func(m *model) { m.budget.Member = "n2" },
-		"name":            func(m *model) { m.maps["y"] = m.maps["x"]; delete(m.maps, "x") },
-		"another map":     func(m *model) { m.maps["y"] = &modelMap{} },
-		"map emptied":     func(m *model) { m.maps["x"].entries = nil },
-		"origin":          func(m *model) { m.origins[98] = m.origins[99]; delete(m.origins, 99) },
-		"first pending":   func(m *model) { m.origins[99].firstPending++ },
-		"max notAfter":    func(m *model) { m.origins[99].maxNotAfter++ },
-		"result code":     row(func(r *modelRow) { r.result.Code = command.MapMismatch }),
-		"result version":  row(func(r *modelRow) { r.result.Version++ }),
-		"result notAfter": row(func(r *modelRow) { r.notAfter++ }),
-		"one result less": func(m *model) { delete(m.origins[99].rows, 6) },
-		"rows swapped":    func(m *model) { o := m.origins[99].rows; o[6], o[7] = o[7], o[6] },
-		"other sequence":  func(m *model) { o := m.origins[99].rows; o[8] = o[7]; delete(o, 7) },
-	} {
-		m := base()
-		change(m)
-		_, h := m.buildMachine(r).Hash()
-		if other, ok := hashes[h]; ok {
-			t.Errorf("%s and %s have the same hash", name, other)
+	for range h.IntN(8) {
+		victims = slices.Insert(victims, h.IntN(len(victims)+1), h.randomVictim(victims))
+	}
+	return victims
+}
+
+// randomVictim returns a victim that may not exist, may already be in named, or may be written by the same
+// log entry.
+func (h *history) randomVictim(named []modelVictim) modelVictim {
+	if len(named) > 0 && h.IntN(4) == 0 {
+		return named[h.IntN(len(named))]
+	}
+	v := modelVictim{
+		table:   []string{"", "a", "b", "c"}[h.IntN(4)],
+		key:     h.randomKey(),
+		version: h.model.version,
+		newRun:  h.IntN(5) == 0,
+	}
+	if mm := h.model.maps[v.table]; mm != nil {
+		v.version = mm.entries[v.key].version
+	}
+	switch h.IntN(12) {
+	case 0:
+		v.version += h.Uint64N(5) // a later write may get this version
+	case 1:
+		v.version -= min(v.version, 1)
+	case 2:
+		v.key = strings.Repeat("k", command.MaxKey+1)
+	}
+	return v
+}
+
+// proposedVictims returns the victims that a leader would add to the next log entry.
+func (m *Machine) proposedVictims(bytes int64) (victims []modelVictim) {
+	var v command.Victims
+	m.Planner.AddVictims(&v, bytes)
+	_ = v.Runs(func(name []byte, list command.VictimList) { // v is well formed
+		first := true
+		for key, version, ok := list.Next(); ok; key, version, ok = list.Next() {
+			victims = append(victims, modelVictim{
+				table:   string(name),
+				key:     string(key),
+				version: version,
+				newRun:  first,
+			})
+			first = false
 		}
-		hashes[h] = name
+	})
+	return victims
+}
+
+// perturbPolicies makes a node's eviction policies differ from those of other nodes, in both data and
+// order. No result may depend on them.
+func (h *history) perturbPolicies(m *Machine) {
+	for _, name := range shuffledKeys(h.Rand, m.tables.byName) {
+		s := m.tables.byName[name].current.Load()
+		if s == nil || s.policy == nil {
+			continue
+		}
+		s.entries.Each(func(e *store.Entry) {
+			for range h.IntN(3) {
+				e.Hook().MarkRead()
+			}
+			if h.IntN(9) == 0 {
+				s.remoteReads.Add(e.Hash(), 2)
+			}
+		})
+		if h.IntN(3) > 0 {
+			continue
+		}
+		declared, old := s.limits.policy, s.policy
+		s.limits.policy = command.Policy(h.IntN(int(command.NoEviction)))
+		s.policy = checkedPolicy{s.newPolicy(), &s.state.memoryAccount, h.t}
+		s.limits.policy = declared
+		s.entries.Each(func(e *store.Entry) {
+			old.Remove(e)
+			s.policy.Restore(e)
+		})
+	}
+	m.proposedVictims(math.MaxInt32 * h.Int64N(2))
+}
+
+// checkedPolicy checks that memory usage is within the limit whenever an entry changes, even in the middle
+// of an operation.
+type checkedPolicy struct {
+	eviction.Policy[*store.Entry]
+	memory *memoryAccount
+	t      testing.TB
+}
+
+func (w checkedPolicy) Add(e *store.Entry) {
+	w.check()
+	w.Policy.Add(e)
+}
+
+func (w checkedPolicy) Resize(e *store.Entry, delta int64) {
+	w.check()
+	w.Policy.Resize(e, delta)
+}
+
+func (w checkedPolicy) check() {
+	if w.memory.used > w.memory.limit {
+		w.t.Errorf("in the middle of an operation, %d bytes are used, limit %d", w.memory.used, w.memory.limit)
 	}
 }

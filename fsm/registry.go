@@ -1,17 +1,12 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"maps"
 	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
-	"unsafe"
 
-	"github.com/cespare/xxhash/v2"
-
-	"github.com/inelpandzic/imdgo/internal/encoding/codec"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
@@ -155,17 +150,6 @@ func (reg *Registry) store(id MapID, r Registration) {
 	})
 }
 
-// setOptions replaces all options of the map with the effective ones.
-func (s *mapState) setOptions(r Registration) {
-	o := r.Options()
-	s.declared = r.isDeclared()
-	s.ttl = declaredTTL{nanoseconds: int64(o[command.FieldTTL].Value), declared: o[command.FieldTTL].Valid}
-	s.limits.entries = limitOrMax(o[command.FieldEntries].Value)
-	s.limits.bytes = limitOrMax(o[command.FieldBytes].Value)
-	s.setPolicy(command.Policy(o[command.FieldPolicy].Value))
-	s.markBusy()
-}
-
 // register applies a Register operation. It replaces any earlier declaration by the same member or the same
 // process in one step, so that the map's options do not change when a node restarts or rejoins with the
 // same options.
@@ -258,54 +242,4 @@ func (reg *Registry) dropMap(name string) {
 			reg.store(id, Registration{Registrants: r.Registrants})
 		}
 	}
-}
-
-// appendRegistration appends the snapshot record of a registration.
-func appendRegistration(b []byte, id MapID, r Registration) []byte {
-	b = binary.AppendUvarint(append(b, recordRegistration), uint64(id.Type))
-	b = codec.AppendBytes(append(b, byte(boolToBit(r.HadOptions))), id.Name)
-	b = r.Overrides.Append(r.Declared.Append(r.revision.Append(b)))
-	b = binary.AppendUvarint(b, uint64(len(r.Registrants)))
-	for _, p := range r.Registrants {
-		b = p.Append(b)
-		for _, o := range p.Options.List() {
-			b = binary.AppendUvarint(b, p.declaredAt[o.Field])
-		}
-	}
-	return b
-}
-
-func (b *Builder) readRegistration(record []byte) error {
-	c := &codec.Reader{Rest: record}
-	kind, flags := c.Uvarint("map type"), c.Byte("flags")
-	id := MapID{string(c.Bytes("map name", command.MaxName)), command.MapType(kind)}
-	r := Registration{HadOptions: flags == 1, revision: command.ReadRevision(c),
-		Declared: command.ReadOptionSet(c), Overrides: command.ReadOptionSet(c)}
-	n := c.Count("number of processes", 1)
-	r.Registrants = make([]Registrant, 0, min(n, maxRegistrants))
-	for len(r.Registrants) < cap(r.Registrants) && c.Err == nil {
-		p := Registrant{Declaration: command.ReadDeclaration(c)}
-		for _, o := range p.Options.List() {
-			p.declaredAt[o.Field] = uint64(c.Int63("order"))
-		}
-		r.Registrants = append(r.Registrants, p)
-	}
-	if c.Err != nil {
-		return malformed("registration of map %q: %v", id.Name, c.Err)
-	}
-	if _, ok := b.state.registrations[id]; ok || flags > 1 || n > maxRegistrants || len(c.Rest) > 0 {
-		return malformed("invalid or duplicate registration of map %q with %d processes", id.Name, n)
-	}
-	b.state.registrations[id] = r
-	b.overhead += int64(cap(r.Registrants)) * int64(unsafe.Sizeof(Registrant{}))
-	return nil
-}
-
-func (st *state) hashRegistry() (sum uint64) {
-	var record []byte
-	for id, r := range st.registrations {
-		record = appendRegistration(record[:0], id, r)
-		sum += xxhash.Sum64(record)
-	}
-	return sum
 }

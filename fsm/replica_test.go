@@ -1,12 +1,14 @@
 package fsm
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/store"
+	"github.com/inelpandzic/imdgo/snapshot"
 )
 
 const (
@@ -260,3 +262,64 @@ func (s *mapState) invariants() error {
 	}
 	return nil
 }
+
+var noTTL = command.TTL{}
+
+const (
+	alice = 0xa11ce
+	bob   = 0xb0b
+)
+
+func mapNamed(name string) command.Target { return command.Target{Name: name} }
+
+func put(target command.Target, key string, size int) op {
+	return command.AppendSet(nil, command.Set, timeout, target, key, noTTL, []byte(zeros[:size]), nil)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func snapshotOf(t *testing.T, m *Machine) []byte {
+	view, err := m.View()
+	must(t, err)
+	defer view.Close()
+	var b bytes.Buffer
+	_, err = view.WriteTo(&b)
+	must(t, err)
+	return b.Bytes()
+}
+
+// restoreMachine builds the state of a snapshot.
+func restoreMachine(stream []byte) (*Machine, error) {
+	b := NewBuilder()
+	var d *snapshot.Decoder
+	d = snapshot.NewDecoder(func(record []byte) error {
+		b.SetProtocolVersion(d.ProtocolVersion())
+		return b.Record(record)
+	})
+	_, _ = d.Write(stream) // Close returns the error
+	m := New(nil)
+	m.Adopt(b)
+	return m, d.Close()
+}
+
+// restoreReplica returns a machine with the state of a snapshot stream.
+func restoreReplica(t testing.TB, stream []byte) *replica {
+	t.Helper()
+	b := NewBuilder()
+	d := snapshot.NewDecoder(b.Record)
+	_, err := d.Write(stream)
+	if err := errors.Join(err, d.Close()); err != nil {
+		t.Fatal(err)
+	}
+	r := newReplica(t)
+	r.Adopt(b)
+	return r
+}
+
+// builderOf returns a Builder with the state of m, which must not be used afterwards.
+func builderOf(m *Machine) *Builder { return &Builder{state: m.state, worklist: m.worklist} }

@@ -125,6 +125,14 @@ func (st *state) setProtocolVersion(to uint8) {
 	st.protocolVersion = to
 }
 
+// surcharge returns the bytes that a protocol version adds to the [store.Cost] of each entry.
+func surcharge(version uint8) int64 {
+	if protocol.Newest == protocol.Trial && version == protocol.Trial {
+		return 16
+	}
+	return 0
+}
+
 // setBudget sets the budget that applies to all members.
 func (a *memoryAccount) setBudget(b command.Budget) {
 	a.budget, a.target = b, targetOf(b)

@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"math"
 	"slices"
 
@@ -70,25 +69,4 @@ func (h *TagHistory) First(tags command.Tags, since uint64) (first uint64) {
 		version -= uint64(r.gap)
 	}
 	return since + 1
-}
-
-// record returns the history as a snapshot record.
-func (h *TagHistory) record() []byte {
-	b := binary.BigEndian.AppendUint64([]byte{recordTagHistory}, h.latest)
-	for _, r := range h.records {
-		b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, r.tag), r.gap)
-	}
-	return b
-}
-
-func (b *Builder) readTagHistory(r []byte) error {
-	h := TagHistory{latest: binary.BigEndian.Uint64(r)}
-	if r = r[8:]; h.latest > b.state.version || len(r)/8 > maxTagRecords+maxTagRecords/8 {
-		return malformed("invalid tag history: %d tags, last version %d", len(r)/8, h.latest)
-	}
-	for r := range slices.Chunk(r, 8) {
-		h.records = append(h.records, tagRecord{binary.BigEndian.Uint32(r), binary.BigEndian.Uint32(r[4:])})
-	}
-	b.state.tagHistory = h
-	return nil
 }

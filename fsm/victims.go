@@ -1,104 +1,91 @@
 package fsm
 
 import (
-	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
-// A Planner tells the leader what the next log entry must do besides its operations: remove expired entries, evict
-// others, or continue the rebuild of an index. It does not change the replicated state.
-type Planner struct {
-	mu         *sync.Mutex // the machine's mutex
-	state      *state
-	worklist   *worklist
-	clock      *atomic.Int64   // the published copy of state.clock
-	byteGrowth *growthEstimate // the limiter corrects it after each log entry
+// victims holds the cache entries that the leader allows the current log entry to evict.
+type victims struct {
+	runs []victimRun
+	next int // index of the first run that may have victims left
+
+	evictions atomic.Uint64 // in all log entries
 }
 
-// Clock returns the applied clock, which the next log entry's timestamp must not precede. It takes no lock.
-func (p *Planner) Clock() int64 { return p.clock.Load() }
-
-// Budget returns the memory budget that the leader logged most recently.
-func (p *Planner) Budget() command.Budget {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.state.budget
+// victimRun is a list of consecutive victims that belong to the same map.
+type victimRun struct {
+	owner *mapState
+	list  command.VictimList
+	next  int // 1-based index in victims.runs of the same map's next run; 0 if none
 }
 
-// Due reports whether, at cluster time now, the leader should log the removal of expired entries
-// even though no operation needs their memory. Removal is batched in ticks of 250 ms: an entry is
-// due at the end of the tick in which it expires.
-func (p *Planner) Due(now int64) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.worklist.expiries.Due(now)
+// runRange locates the first and last [victimRun] of one map in victims.runs, as 1-based indexes; 0 means
+// none. A log entry may contain runs of every map, so a linear search would be too slow.
+type runRange struct{ first, last int }
+
+// read decodes the victims that a log entry lists. The decoded lists point into the log entry's buffer.
+func (v *victims) read(maps map[string]*mapState, encoded *command.Victims) error {
+	v.runs, v.next = v.runs[:0], 0
+	return encoded.Runs(func(name []byte, list command.VictimList) {
+		s := maps[string(name)]
+		if s == nil {
+			return
+		}
+		v.runs = append(v.runs, victimRun{owner: s, list: list})
+		if n := len(v.runs); s.victimRuns.first == 0 {
+			s.victimRuns = runRange{n, n}
+		} else {
+			v.runs[s.victimRuns.last-1].next = n
+			s.victimRuns.last = n
+		}
+	})
 }
 
-// HasExpiringEntries reports whether any entry has an expiry time. If so, the leader must advance the
-// cluster clock even when there are no writes.
-func (p *Planner) HasExpiringEntries() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.worklist.expiries.Len() > 0
-}
-
-// NextDue returns the earliest cluster time at which [Planner.Due] can report true, assuming no
-// further writes. It returns false if no entry has an expiry time.
-func (p *Planner) NextDue() (at int64, ok bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.worklist.expiries.NextDue()
-}
-
-// RebuildingIndex reports whether the key index of any map is being rebuilt. A rebuild is
-// incremental and advances with each applied log entry.
-func (p *Planner) RebuildingIndex() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.worklist.busy, func(s *mapState) bool { return s.entries.Rebuilding() })
-}
-
-// AddVictims appends to v the entries that the next log entry may evict, given the size of its
-// operations in bytes. Only the leader calls it, so the leader's eviction policies choose the
-// victims even if those of other nodes would disagree.
-//
-// Victims that go unused are proposed again by the next call, ahead of the other entries of their
-// map. If v fills up with too few victims, the affected operations return [command.Retry] and their
-// origin resubmits them.
-func (p *Planner) AddVictims(v *command.Victims, bytes int64) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	defer v.Done()
-	defer p.worklist.resetProposals()
-	need := p.state.used - p.state.target
-	if p.state.used > p.state.target {
-		need = min(need, maxShrinkEntries*p.state.used/max(p.state.entries, 1)+1)
+// evictNext evicts the next victim of a map, or of any map if s is nil. It returns false if there
+// is none.
+func (v *victims) evictNext(s *mapState, overwritten []*store.Entry) bool {
+	if s == nil {
+		for ; v.next < len(v.runs); v.next++ {
+			if v.evictFrom(&v.runs[v.next], overwritten) {
+				return true
+			}
+		}
+		return false
 	}
-	if bytes > 0 {
-		need = max(need, p.state.used+p.byteGrowth.estimate(bytes)-p.state.limit)
+	for s.victimRuns.first != 0 {
+		r := &v.runs[s.victimRuns.first-1]
+		if v.evictFrom(r, overwritten) {
+			s.table.removalCounts.evictedByMapLimits.Add(1)
+			return true
+		}
+		s.victimRuns.first = r.next
 	}
-	limit := v.MaxBytes
-	v.MaxBytes = limit / 2 // leave space for maps that are at their own limits
-	if need > 0 {
-		p.worklist.rerank(p.state.version)
-		p.worklist.addOldestVictims(v, need)
-	}
-	v.MaxBytes = limit
-	for _, s := range p.worklist.busy { // list these victims last, because victims are evicted in list order
-		s.addVictimsForLimits(v, bytes)
+	return false
+}
+
+// evictFrom evicts the next victim of a run. It returns false if there is none.
+func (v *victims) evictFrom(r *victimRun, overwritten []*store.Entry) bool {
+	for {
+		key, version, ok := r.list.Next()
+		if !ok {
+			return false
+		}
+		if r.owner.evict(key, version, overwritten) {
+			v.evictions.Add(1)
+			r.owner.table.removalCounts.evicted.Add(1)
+			return true
+		}
 	}
 }
 
-// Shrinking reports whether a lowered limit requires the leader to evict entries even when there
-// are no writes.
-func (p *Planner) Shrinking() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.state.used > p.state.target && p.state.used > p.state.pinned {
-		return true
+// discard discards the unused victims.
+func (v *victims) discard() {
+	for i := range v.runs {
+		v.runs[i].owner.victimRuns = runRange{}
 	}
-	return slices.ContainsFunc(p.worklist.busy, (*mapState).needsShrinking)
+	clear(v.runs) // the runs point into the log entry
+	v.runs = v.runs[:0]
 }

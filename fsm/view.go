@@ -3,8 +3,8 @@ package fsm
 import (
 	"errors"
 	"io"
-	"math"
 	"slices"
+	"sync"
 
 	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/snapshot"
@@ -23,6 +23,81 @@ var (
 
 // maxReadBytes is the total size of the values that a view reads at a time. The last value may exceed it.
 const maxReadBytes = 64 << 10
+
+// Views keeps track of the open views: at most one of the whole state, and any number of single maps.
+type Views struct {
+	mu      *sync.Mutex // the machine's mutex
+	state   *state
+	open    []*View
+	scratch []*store.Entry // reused by all reads of views
+}
+
+// wholeState returns the view of the whole state, or nil.
+func (vs *Views) wholeState() *View {
+	for _, v := range vs.open {
+		if v.header != nil {
+			return v
+		}
+	}
+	return nil
+}
+
+// totalBytes returns the sum of [View.RetainedBytes] over all views.
+func (vs *Views) totalBytes() (n int64) {
+	for _, v := range vs.open {
+		n += v.retained.bytes
+	}
+	return n
+}
+
+// abortAll aborts all views with err.
+func (vs *Views) abortAll(err error) {
+	for _, v := range slices.Clone(vs.open) {
+		v.abort(err)
+	}
+}
+
+// RetainedBytes returns [View.RetainedBytes] for the open view of the whole state, or 0 if there is
+// none.
+func (vs *Views) RetainedBytes() int64 {
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	if v := vs.wholeState(); v != nil {
+		return v.retained.bytes
+	}
+	return 0
+}
+
+// Abort aborts all single-map views with err. If there are none, it aborts the view of the
+// whole state instead, and reports whether there was one.
+func (vs *Views) Abort(err error) (whole bool) {
+	vs.mu.Lock()
+	defer vs.mu.Unlock()
+	whole = len(vs.open) > 0
+	for _, v := range slices.Clone(vs.open) {
+		if v.header == nil {
+			v.abort(err)
+			whole = false
+		}
+	}
+	if whole {
+		vs.abortAll(err)
+	}
+	return whole
+}
+
+// newView returns a view without maps. The caller holds the machine's mutex.
+func (vs *Views) newView(balancer *Balancer, maxRetained int64) *View {
+	st := vs.state
+	v := &View{views: vs, balancer: balancer, index: st.index, clock: st.clock, protocolVersion: st.protocolVersion}
+	v.retained = retention{
+		changed:    make(map[*store.Entry]*store.Value),
+		limit:      maxRetained,
+		onExceeded: func() { v.abort(ErrRetentionLimit) },
+	}
+	vs.open = append(vs.open, v)
+	return v
+}
 
 // A View is a point-in-time image of the whole state or of one map. It can be read while the
 // machine continues to apply log entries.
@@ -54,19 +129,6 @@ type mapView struct {
 	record []byte
 }
 
-// newView returns a view without maps. The caller holds the machine's mutex.
-func (vs *Views) newView(balancer *Balancer, maxRetained int64) *View {
-	st := vs.state
-	v := &View{views: vs, balancer: balancer, index: st.index, clock: st.clock, protocolVersion: st.protocolVersion}
-	v.retained = retention{
-		changed:    make(map[*store.Entry]*store.Value),
-		limit:      maxRetained,
-		onExceeded: func() { v.abort(ErrRetentionLimit) },
-	}
-	vs.open = append(vs.open, v)
-	return v
-}
-
 // add adds a map to a view.
 func (v *View) add(s *mapState, record []byte) {
 	mv := &mapView{
@@ -77,18 +139,6 @@ func (v *View) add(s *mapState, record []byte) {
 	}
 	s.retentions = append(s.retentions, &mv.mapRetention)
 	v.maps = append(v.maps, mv)
-}
-
-// View opens a view of this map, which the caller must close. The view is aborted with
-// [ErrRetentionLimit] if it retains more than maxRetained bytes.
-func (t *Table) View(maxRetained int64) *View {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	v := t.views.newView(t.balancer, maxRetained)
-	if s := t.current.Load(); s != nil && !t.hidden.Load() {
-		v.add(s, nil)
-	}
-	return v
 }
 
 // Walk calls yield for each entry of a single-map view until yield returns false. If the view is
@@ -114,19 +164,6 @@ func (v *View) Walk(yield func(*store.Entry, *store.Value) bool) error {
 
 // Clock returns the applied clock at the time the view was opened. See [Machine.Clock].
 func (v *View) Clock() int64 { return v.clock }
-
-// View opens a view of the whole state, which the caller must close. Only one such view can be open
-// at a time; otherwise View returns [ErrViewOpen].
-func (m *Machine) View() (*View, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.Views.wholeState() != nil {
-		return nil, ErrViewOpen
-	}
-	v := m.Views.newView(m.Balancer, math.MaxInt64)
-	v.addState(m.state)
-	return v, nil
-}
 
 // addState adds the whole state to a view, and computes the size of its snapshot.
 func (v *View) addState(st *state) {

@@ -5,31 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"math/rand/v2"
-	"slices"
+	"runtime"
 	"testing"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/store"
+	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
-	"github.com/inelpandzic/imdgo/snapshot"
 )
-
-// restoreReplica returns a machine with the state of a snapshot stream.
-func restoreReplica(t testing.TB, stream []byte) *replica {
-	t.Helper()
-	b := NewBuilder()
-	d := snapshot.NewDecoder(b.Record)
-	_, err := d.Write(stream)
-	if err := errors.Join(err, d.Close()); err != nil {
-		t.Fatal(err)
-	}
-	r := newReplica(t)
-	r.Adopt(b)
-	return r
-}
 
 // hookedBuffer calls onWrite before each write. It simulates events during a transfer.
 type hookedBuffer struct {
@@ -79,40 +64,6 @@ func TestViewIsUnchangedByLaterWrites(t *testing.T) {
 				}
 			}
 		})
-	}
-}
-
-// A restored node returns the same results as the others.
-func TestRestoredReplicaMatchesOthers(t *testing.T) {
-	h, m := newHistory(7), newReplica(t)
-	other := newReplica(t)
-	for i := range 400 {
-		b := h.randomLogEntry()
-		want := slices.Concat(h.model.apply(b)...)
-		for _, r := range []*replica{m, other} {
-			r.delivered = nil
-			if err := r.Apply(uint64(i+1), b.encode()); err != nil {
-				t.Fatal(err)
-			}
-			if !slices.Equal(r.delivered, want) {
-				t.Fatalf("batch %d: %v, want %v", i, r.delivered, want)
-			}
-		}
-		if i%37 == 0 {
-			var stream bytes.Buffer
-			view, err := m.View()
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, err := view.WriteTo(&stream); err != nil {
-				t.Fatal(err)
-			}
-			view.Close()
-			other = restoreReplica(t, stream.Bytes())
-		}
-	}
-	if m.hash() != other.hash() {
-		t.Error("the nodes have different states")
 	}
 }
 
@@ -209,96 +160,6 @@ func TestViewRetainedBytes(t *testing.T) {
 	}
 }
 
-func TestBuilderRejectsInvalidRecords(t *testing.T) {
-	head := appendHeader(nil, 1, 2, 3, 4, 1<<20, 0, command.Budget{Bytes: 1})
-	table := appendMap(nil, &mapContents{mapType: 1, mapOptions: mapOptions{limits: noLimits}}, "m")
-	entry := appendEntryHeader(nil, "k", store.NewValue(store.Header{Version: 4}, nil, nil))
-	from := appendOrigin(nil, 1, &origin{
-		firstPending: 1,
-		maxNotAfter:  9,
-		rows:         []row{{1, 9, command.Result{Code: 1}}},
-	}, 0)
-	for name, records := range map[string][][]byte{
-		"record before the header": {table},
-		"two heads":                {head, head},
-		"empty record":             {head, {}},
-		"unknown type":             {head, {99}},
-		"truncated head":           {head[:10]},
-		"entry without a map":      {head, entry},
-		"truncated entry":          {head, table, entry[:len(entry)-1]},
-		"repeated entry":           {head, table, entry, entry},
-		"repeated map":             {head, table, table},
-		"truncated map":            {head, table[:5]},
-		"repeated origin":          {head, from, from},
-		"budget of 0 bytes":        {appendHeader(nil, 1, 2, 3, 4, 5, 0, command.Budget{})},
-		"long name of a member":    {append(slices.Clone(head), make([]byte, command.MaxName+1)...)},
-		"entries above the limit": {appendHeader(nil, 1, 2, 3, 4, store.Cost(1, 0)-1, 0, command.Budget{Bytes: 1}),
-			table, entry},
-		"time after 292 years": {appendHeader(nil, 1, math.MaxInt64, 3, 4, 5, 0, command.Budget{Bytes: 1})},
-		"maximum version":      {appendHeader(nil, 1, 2, 3, math.MaxUint64, 5, 0, command.Budget{Bytes: 1})},
-		"limit of 0 bytes":     {appendHeader(nil, 1, 2, 3, 4, 0, 0, command.Budget{Bytes: 1})},
-		"entry limit of 0": {head,
-			appendMap(nil, &mapContents{mapOptions: mapOptions{limits: limits{bytes: 1}}}, "m")},
-		"unknown policy": {head,
-			appendMap(nil, &mapContents{mapOptions: mapOptions{limits: limits{1, 1, 99}}}, "m")},
-		"truncated origin": {head, from[:len(from)-1]},
-		"version above the header's version": {head, table, appendEntryHeader(nil, "k",
-			store.NewValue(store.Header{Version: 5}, nil, nil))},
-		"negative deadline": {head, table, appendEntryHeader(nil, "k",
-			store.NewValue(store.Header{Version: 4, Expiry: -1}, nil, nil))},
-		"unknown encoding": {head, table, appendEntryHeader(nil, "k",
-			store.NewValue(store.Header{Version: 4, Format: command.NewFormat(3)}, nil, nil))},
-	} {
-		b := NewBuilder()
-		var err error
-		for _, r := range records {
-			if err = b.Record(r); err != nil {
-				break
-			}
-		}
-		if !errors.Is(err, snapshot.ErrCorrupt) {
-			t.Errorf("%s: %v", name, err)
-		}
-	}
-}
-
-func FuzzBuilder(f *testing.F) {
-	f.Add(appendMap(nil, &mapContents{
-		mapType:    1,
-		mapOptions: mapOptions{limits: noLimits},
-	}, "m"), appendEntryHeader(nil, "k", store.NewValue(store.Header{Version: 4}, nil, nil)))
-	f.Add(appendOrigin(nil, 1, &origin{
-		firstPending: 1,
-		maxNotAfter:  9,
-		rows:         []row{{1, 9, command.Result{Code: 1}}},
-	}, 0), []byte{recordMap})
-	f.Fuzz(func(t *testing.T, a, b []byte) {
-		build := NewBuilder()
-		head := appendHeader(nil, 1, 2, 3, 4, math.MaxInt64, 0, command.Budget{Bytes: math.MaxInt64})
-		if err := errors.Join(build.Record(head), build.Record(a),
-			build.Record(b)); err != nil {
-			return
-		}
-		m := newReplica(t)
-		m.Adopt(build)
-		m.do(m.Clock()+1, set("k", "v", command.TTL{}))
-	})
-}
-
-func TestRetainedResults(t *testing.T) {
-	m := newReplica(t)
-	p := batchOf(5, 1, 1, 1, set("a", "1", command.TTL{}), set("b", "2", command.TTL{}))
-	m.apply(1, nil, p)
-	if got, ok := m.RetainedResults(5, 1, 2); !ok || got[1].Version != 2 || got[1].Code != command.Applied {
-		t.Errorf("RetainedResults() = %v, %v; want a second result Applied at version 2, true", got, ok)
-	}
-	for _, c := range [][3]uint64{{5, 1, 3}, {5, 3, 1}, {6, 1, 1}} {
-		if _, ok := m.RetainedResults(c[0], c[1], int(c[2])); ok {
-			t.Errorf("RetainedResults(%v) returned results, want none", c)
-		}
-	}
-}
-
 // BenchmarkView reports the longest time for which opening a view holds the machine's mutex.
 func BenchmarkView(b *testing.B) {
 	for _, n := range []int{10_000, 1_000_000, 5_000_000} {
@@ -319,25 +180,74 @@ func BenchmarkView(b *testing.B) {
 	}
 }
 
-// BenchmarkTransfer writes a view and restores it.
-func BenchmarkTransfer(b *testing.B) {
-	const n = 1_000_000
-	m := filledMachine(b, n, 0, 0)
-	for b.Loop() {
-		view, err := m.View()
-		if err != nil {
-			b.Fatal(err)
-		}
-		build := NewBuilder()
-		d := snapshot.NewDecoder(build.Record)
-		_, err = view.WriteTo(d)
-		view.Close()
-		if err := errors.Join(err, d.Close()); err != nil {
-			b.Fatal(err)
-		}
+// While a view is written, the heap size matches the accounted bytes: the entries, plus the
+// retained entries that were overwritten, deleted or cleared. This holds at every moment, also
+// right after the writer has read some entries.
+func TestHeapMatchesAccountDuringView(t *testing.T) {
+	testtier.Long(t)
+	const n, size = 40_000, 200
+	for name, change := range map[string]func(m *Machine, s *mapState, data []byte){
+		"overwritten": func(m *Machine, s *mapState, data []byte) {
+			for i := range n / 2 {
+				key := []byte(benchKey(2 * i))
+				s.put(s.find(key), key, data, nil, store.Header{Version: 1})
+			}
+		},
+		"removed": func(m *Machine, s *mapState, data []byte) {
+			for i := range n / 2 {
+				s.remove(s.find([]byte(benchKey(2 * i))))
+				s.put(nil, []byte(benchKey(n+i)), data, nil, store.Header{Version: 1})
+			}
+		},
+		"cleared": func(m *Machine, s *mapState, data []byte) {
+			table := m.Table(sessions.Name)
+			for i := range n {
+				e, v := table.Lookup(sessions.Type, benchKey(i))
+				admit(table, e, v, new([size + size/2]byte), store.AllocSize(size+size/2))
+			}
+			m.executor.clear(s)
+			m.worklist.finishMaps() // as after every log entry
+			s = table.current.Load()
+			for i := range n / 2 {
+				s.put(nil, []byte(benchKey(i)), data, nil, store.Header{Version: 1})
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m, data := New(nil), make([]byte, size)
+			empty := footprint.Heap()
+			s := m.tables.createMap(sessions.Name, sessions.Type, mapOptions{limits: noLimits})
+			for i := range n {
+				s.put(nil, []byte(benchKey(i)), data, nil, store.Header{Version: 1})
+			}
+			view, err := m.View()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer view.Close()
+			change(m, s, data)
+			s = nil
+			written, looked := 0, 0
+			_, err = view.WriteTo(writerFunc(func(b []byte) (int, error) {
+				if written += len(b); written >= looked {
+					looked += int(view.Size() / 20)
+					accounted := m.Account().Used + view.RetainedBytes()
+					heap := footprint.Heap() - empty
+					if off := heap - accounted; max(off, -off) > accounted/10 {
+						return 0, fmt.Errorf("after %d of %d bytes: %d bytes are accounted, the heap has %d", written,
+							view.Size(), accounted, heap)
+					}
+				}
+				return len(b), nil
+			}))
+			if err != nil {
+				t.Error(err)
+			}
+			runtime.KeepAlive(m)
+		})
 	}
-	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/n, "ns/entry")
 }
 
-// builderOf returns a Builder with the state of m, which must not be used afterwards.
-func builderOf(m *Machine) *Builder { return &Builder{state: m.state, worklist: m.worklist} }
+type writerFunc func([]byte) (int, error)
+
+func (w writerFunc) Write(p []byte) (int, error) { return w(p) }

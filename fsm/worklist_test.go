@@ -2,6 +2,9 @@ package fsm
 
 import (
 	"fmt"
+	"runtime"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -66,5 +69,99 @@ func TestIdleMapsDoNotSlowDownWrites(t *testing.T) {
 		if got := fastestWrite(r); got > 10*want {
 			t.Errorf("%d maps %s: a write takes %v, and %v without these maps", maps, name, got, want)
 		}
+	}
+}
+
+// rebuiltEntries is the size from which a key index is rebuilt when it shrinks.
+const rebuiltEntries = 1 << 16
+
+// deleteAllButEveryNth deletes the keys in [start, end) that fill wrote, except for multiples of stride.
+func (r *replica) deleteAllButEveryNth(start, end, stride int) {
+	var keys []string
+	for i := start; i < end; i++ {
+		if i%stride != 0 {
+			keys = append(keys, fmt.Sprint("key", i))
+		}
+	}
+	var ops []op
+	for chunk := range slices.Chunk(keys, command.MaxElements) {
+		ops = append(ops, del(chunk...))
+	}
+	r.do(r.Clock(), ops...)
+}
+
+// A map that has lost most of its entries gets a new index. Concurrent readers find all entries
+// during the rebuild.
+func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
+	testtier.Standard(t)
+	const n, keep = rebuiltEntries + 1000, 10
+	m := newReplica(t)
+	fill(m, n, func(int) int64 { return 0 })
+	m.deleteAllButEveryNth(0, n, keep)
+	if !m.Planner.RebuildingIndex() {
+		t.Fatalf("%d of %d entries are left, but no rebuild has started", m.Table(sessions.Name).Len(), n)
+	}
+	stop := make(chan struct{})
+	var readers sync.WaitGroup
+	for range 2 {
+		readers.Go(func() {
+			for i := 0; ; i += keep {
+				select {
+				case <-stop:
+					return
+				default:
+				}
+				key := fmt.Sprint("key", i%n/keep*keep)
+				if e, v := m.Table(sessions.Name).Lookup(sessions.Type, key); e == nil || v == nil || e.Key() != key {
+					t.Errorf("%s was not found", key)
+					return
+				}
+			}
+		})
+	}
+	for i := 0; m.Planner.RebuildingIndex(); i++ {
+		if err := m.invariants(); err != nil {
+			t.Fatal(err)
+		}
+		before := m.Table(sessions.Name).Len()
+		m.do(m.Clock(), set(fmt.Sprint("new", i), "v", command.TTL{}), setIfAbsent("key0", "v"),
+			set(fmt.Sprint("gone", i), "v", command.TTL{}), del(fmt.Sprint("gone", i), fmt.Sprint("new", i-1)))
+		if after := m.Table(sessions.Name).Len(); after != before && i > 0 {
+			t.Fatalf("%d entries, want %d", after, before)
+		}
+		if i > n/4096+1 {
+			t.Fatal("the rebuild does not finish")
+		}
+	}
+	close(stop)
+	readers.Wait()
+	for _, e := range m.worklist.scratch[:cap(m.worklist.scratch)] {
+		if e != nil {
+			t.Fatalf("scratch still holds %s after the rebuild", e.Key())
+		}
+	}
+}
+
+// After most entries are deleted, the index frees its memory.
+func TestIndexFreesMemoryAfterShrinking(t *testing.T) {
+	testtier.Long(t)
+	const n = 4 * rebuiltEntries
+	m := newReplica(t)
+	live := func() int64 {
+		runtime.GC()
+		var s runtime.MemStats
+		runtime.ReadMemStats(&s)
+		return int64(s.HeapAlloc)
+	}
+	empty := live()
+	fill(m, n, func(int) int64 { return 0 })
+	full := live() - empty
+	m.deleteAllButEveryNth(0, n, 1000)
+	for m.Planner.RebuildingIndex() {
+		m.do(m.Clock())
+	}
+	m.do(1000*hour, barrier()) // expires the operation results kept for deduplication
+	if left := live() - empty; left > full/20 {
+		t.Errorf("%d of %d bytes are still in use", left, full)
 	}
 }

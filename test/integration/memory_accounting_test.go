@@ -247,7 +247,7 @@ func (w *workload) measure() (accounted, heap int64) {
 // BenchmarkEntryCost measures an entry's heap usage beyond its accounted bytes, with and without a TTL:
 // right after the cache is filled, and after all entries have been evicted and replaced twice. The number
 // of entries varies by a factor of 2, because the index grows in steps. If the midpoint of the minimum and
-// the maximum is far from 0, adjust the constant in fsm/cost.go. Measure both small caches (without
+// the maximum is far from 0, adjust entryCost in package store. Measure both small caches (without
 // -accounted) and larger ones:
 //
 //	go test -run='^$' -bench=EntryCost -benchtime=1x -accounted=67108864 ./test/integration

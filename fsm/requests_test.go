@@ -1,16 +1,9 @@
 package fsm
 
 import (
-	"errors"
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
-)
-
-const (
-	alice = 0xa11ce
-	bob   = 0xb0b
 )
 
 // setWithTimeout returns a Set with the given timeout in milliseconds.
@@ -86,17 +79,6 @@ func TestLateRequestIsRejected(t *testing.T) {
 	expect(t, "after the deadline", r.apply(2*second+1, nil, late), command.TooLate, 0)
 	expect(t, "duplicate after the deadline", r.apply(2*second+1, nil, onTime), command.TooLate, 0)
 	r.expectEntry("k", "on time@1 until 0")
-}
-
-// After a leader change, a timestamp can be older than the applied clock, which takes precedence.
-func TestClockNeverGoesBack(t *testing.T) {
-	r := newReplica(t)
-	r.apply(5*second, nil)
-	expect(t, "expired by the clock", r.apply(second, nil, batchOf(alice, 1, 1, 0, setWithTimeout(2000, "k", "v"))),
-		command.TooLate, 0)
-	if r.Clock() != 5*second {
-		t.Errorf("Clock() = %d, want 5s", r.Clock())
-	}
 }
 
 // The number of pending requests grows from one to the maximum. The machine keeps all results
@@ -187,54 +169,16 @@ func TestBarrierResultsAreNotStored(t *testing.T) {
 	}
 }
 
-// A batch with a wrong operation count must not write beyond the result table.
-func TestWrongOperationCountIsAnError(t *testing.T) {
-	for _, count := range []int{0, 1, 3} {
-		p := batchOf(alice, 1, 1, 0, barrier(), barrier())
-		p.Count = count
-		if err := New(nil).Apply(1, entryOf(0, 0, nil, p)); !errors.Is(err, command.ErrMalformed) {
-			t.Errorf("Apply of two operations with count %d = %v, want ErrMalformed", count, err)
-		}
+func TestRetainedResults(t *testing.T) {
+	m := newReplica(t)
+	p := batchOf(5, 1, 1, 1, set("a", "1", command.TTL{}), set("b", "2", command.TTL{}))
+	m.apply(1, nil, p)
+	if got, ok := m.RetainedResults(5, 1, 2); !ok || got[1].Version != 2 || got[1].Code != command.Applied {
+		t.Errorf("RetainedResults() = %v, %v; want a second result Applied at version 2, true", got, ok)
 	}
-}
-
-func TestDeliverReceivesOriginAndSequence(t *testing.T) {
-	type delivery struct {
-		origin, first uint64
-		n             int
-		stamp         int64
-	}
-	var got []delivery
-	m := New(func(origin, first uint64, results []command.Result, timestamp int64) {
-		got = append(got, delivery{origin, first, len(results), timestamp})
-	})
-	entry := entryOf(7, 0, nil, batchOf(alice, 1, 5, 0, barrier(), barrier()), batchOf(bob, 2, 3, 0, barrier()))
-	if err := m.Apply(12, entry); err != nil {
-		t.Fatal(err)
-	}
-	if len(got) != 2 || got[0] != (delivery{alice, 5, 2, 7}) || got[1] != (delivery{bob, 3, 1, 7}) {
-		t.Errorf("deliveries = %+v, want one for alice and then one for bob", got)
-	}
-	if m.Index() != 12 {
-		t.Errorf("Index() = %d, want 12", m.Index())
-	}
-}
-
-func TestMalformedEntryIsAnError(t *testing.T) {
-	valid := entryOf(1, 0, nil, batchOf(alice, 1, 1, 0, barrier()))
-	for name, entry := range map[string][]byte{
-		"format":     append([]byte{protocol.First - 1}, valid[1:]...),
-		"empty":      nil,
-		"truncated":  valid[:len(valid)-1],
-		"more bytes": append(append([]byte(nil), valid...), 0),
-		"operation":  entryOf(1, 0, nil, batchOf(alice, 1, 1, 0, op{200, 0})),
-	} {
-		m := New(nil)
-		if err := m.Apply(5, entry); !errors.Is(err, command.ErrMalformed) {
-			t.Errorf("%s: Apply() = %v, want ErrMalformed", name, err)
-		}
-		if m.Index() != 0 {
-			t.Errorf("%s: the log entry counts as applied", name)
+	for _, c := range [][3]uint64{{5, 1, 3}, {5, 3, 1}, {6, 1, 1}} {
+		if _, ok := m.RetainedResults(c[0], c[1], int(c[2])); ok {
+			t.Errorf("RetainedResults(%v) returned results, want none", c)
 		}
 	}
 }

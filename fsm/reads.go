@@ -7,15 +7,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/store"
 )
 
-// MarkRead records a read of e, an entry of this map, for the local eviction policy and for the next
-// [Reads.Report].
-func (t *Table) MarkRead(e *store.Entry) {
-	e.Hook().MarkRead()
-	if reads := t.readReport.Load(); reads != nil {
-		reads.Add(e)
-	}
-}
-
 // Reads carries reads from the followers to the leader, whose eviction policies would otherwise know only its own.
 type Reads struct {
 	mu    *sync.Mutex // the machine's mutex
@@ -48,12 +39,6 @@ func (r *Reads) tables() (all []*Table) {
 		all = append(all, s.table)
 	}
 	return all
-}
-
-// nearLimits reports whether the map uses more than half of one of its own limits. Such a map could fill
-// up, and start evicting, before the next call of Reads.Collect.
-func (s *mapState) nearLimits() bool {
-	return s.entries.Len() > s.limits.entries/2 || s.cost > s.limits.bytes/2
 }
 
 // Report returns an encoded report, of at most maxBytes bytes, of the entries read since the previous

@@ -3,46 +3,83 @@ package fsm
 import (
 	"fmt"
 	"testing"
+	"time"
 
-	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-func mapNamed(name string) command.Target { return command.Target{Name: name} }
+const deferAll = command.DeferRejection | command.DeferEviction | command.DeferPinned
 
-func put(target command.Target, key string, size int) op {
-	return command.AppendSet(nil, command.Set, timeout, target, key, noTTL, []byte(zeros[:size]), nil)
+func declarePolicy(name string, policy command.Policy) op {
+	return command.AppendDeclare(nil, timeout, mapNamed(name),
+		[]command.Option{{Field: command.FieldPolicy, Value: uint64(policy)}})
 }
 
-// limitTo sets the memory budget of the only member.
-func (l *leader) limitTo(bytes int64) {
-	l.propose(command.Decisions{Limit: command.Budget{Member: "n1", Bytes: bytes}})
-}
-
-// fillMaps writes n small entries, in turn to each of the maps.
-func (l *leader) fillMaps(n int, names ...string) {
-	for i := 0; i < n; {
-		var ops []op
-		for ; i < n && len(ops) < 1000; i++ {
-			ops = append(ops, put(mapNamed(names[i%len(names)]), fmt.Sprint("key", i), 1))
-		}
-		l.proposeAll(ops...)
+// The group holds two evictable entries of 1000 bytes. Its memory limit (Budget.Limit) leaves 500 bytes
+// free, and pinned entries may use 1000 bytes (Budget.PinnedLimit).
+func TestWriteDeferredUntilLimitRaised(t *testing.T) {
+	const rejection, eviction, pinned = command.DeferRejection, command.DeferEviction, command.DeferPinned
+	tests := []struct {
+		name, mapName string
+		size          int
+		deferral      command.Deferral
+		want          command.Code
+		evicts        bool
+	}{
+		{"fits", "pages", 10, deferAll, command.Applied, false},
+		{"would evict", "pages", 1000, rejection | eviction, command.Deferred, false},
+		{"has waited long enough", "pages", 1000, rejection, command.Applied, true},
+		{"exceeds the limit", "pages", 5000, rejection, command.Deferred, false},
+		{"exceeds the limit, deferral disabled", "pages", 5000, 0, command.TooLarge, false},
+		{"is pinned and evicts", "locks", 600, 0, command.Applied, true},
+		{"exceeds the pinned limit", "locks", 1000, pinned, command.Deferred, false},
+		{"exceeds the pinned limit, deferral disabled", "locks", 1000, rejection | eviction, command.OutOfMemory,
+			false},
+		{"is essential", "essential", 5000, deferAll, command.Applied, true},
+	}
+	for _, test := range tests {
+		t.Run(test.name, func(t *testing.T) {
+			l := newLeader(t, 1)
+			l.proposeAll(declarePolicy("locks", command.NoEviction), declarePolicy("essential", command.Essential),
+				put(mapNamed("pages"), "a", 1000), put(mapNamed("pages"), "b", 1000))
+			used := l.state.used
+			budget := command.Budget{Member: "n1", Bytes: 1 << 20, Limit: used + 500, PinnedLimit: 1000}
+			l.propose(command.Decisions{Limit: budget})
+			write := put(mapNamed(test.mapName), "k", test.size)
+			got := l.propose(command.Decisions{Defer: test.deferral}, write)[0].Code
+			if got != test.want || l.Evictions() > 0 != test.evicts {
+				t.Fatalf("code %d after %d evictions, want code %d", got, l.Evictions(), test.want)
+			}
+			if got != command.Deferred {
+				return
+			}
+			demand := l.Demand(l.Clock())
+			if want := used + store.Cost(1, test.size); demand.Deferred != l.Index() ||
+				demand.Bytes != want && demand.Pinned != want-used {
+				t.Errorf("the demand is %+v, want %d bytes", demand, want)
+			}
+			budget.Limit, budget.PinnedLimit = 10_000, 10_000
+			if got := l.propose(command.Decisions{Limit: budget}, write)[0].Code; got != command.Applied {
+				t.Errorf("code after raising the limits = %d, want Applied", got)
+			}
+			if demand := l.Demand(l.Clock()); demand.Since != 0 || l.Demand(l.Clock()+demandTTL(0)+1) != (Demand{}) {
+				t.Errorf("the demand %+v is still unmet, or does not expire", demand)
+			}
+		})
 	}
 }
 
-// countingPolicy counts the victims that the policy yields.
-type countingPolicy struct {
-	eviction.Policy[*store.Entry]
-	yielded *int
-}
-
-func (c countingPolicy) Victims(yield func(*store.Entry) bool) {
-	c.Policy.Victims(func(e *store.Entry) bool {
-		*c.yielded++
-		return yield(e)
-	})
+// On a slow link, the retry of a large operation arrives several seconds after the previous attempt.
+func TestDemandPersistsUntilLargeWriteRetries(t *testing.T) {
+	l := newLeader(t, 1)
+	budget := command.Budget{Member: "n1", Bytes: 1 << 20, Limit: 1000, PinnedLimit: 1 << 19}
+	l.propose(command.Decisions{Limit: budget, Defer: deferAll}, put(mapNamed("pages"), "k", 300_000))
+	after := func(d time.Duration) int64 { return l.Demand(l.Clock() + int64(d)).Bytes }
+	if soon, late := after(5*time.Second), after(time.Minute); soon < 300_000 || late != 0 {
+		t.Errorf("the demand is %d bytes after five seconds, and %d after a minute", soon, late)
+	}
 }
 
 // One large value replaces tens of thousands of small ones in one step. The leader finds the
@@ -76,55 +113,6 @@ func TestLargeValueEvictsManySmallOnes(t *testing.T) {
 		if yielded > 2*evicted {
 			t.Errorf("%d maps: the policies yielded %d victims for %d evictions", maps, yielded, evicted)
 		}
-	}
-}
-
-// The map with the oldest entries loses entries first, even if another map has a single older
-// entry.
-func TestOldestMapIsEvictedFirst(t *testing.T) {
-	testtier.Standard(t)
-	for policy := command.S3FIFO; policy < command.NoEviction; policy++ {
-		l := newLeader(t, 1)
-		for _, name := range []string{"young", "old", "new"} {
-			l.proposeAll(command.AppendDeclare(nil, timeout, mapNamed(name),
-				[]command.Option{{Field: command.FieldPolicy, Value: uint64(policy)}}))
-		}
-		l.fillMaps(1, "young")
-		l.fillMaps(3000, "old")
-		for i := range 3000 {
-			l.proposeAll(put(mapNamed("young"), fmt.Sprint("later", i), 1))
-		}
-		l.limitTo(l.state.used)
-		l.fillMaps(1500, "new")
-		if young, old := l.Table("young").Len(), l.Table("old").Len(); young < 2900 || old > 1600 {
-			t.Errorf("policy %d: %d entries are left in the young map, %d in the old one", policy, young, old)
-		}
-	}
-}
-
-// A full map without writes adds no victims to the log entries of other maps. Its next write needs
-// at most one retry.
-func TestIdleFullMapAddsNoVictims(t *testing.T) {
-	l := newLeader(t, 1)
-	limited := []command.Option{{Field: command.FieldEntries, Value: 10}}
-	for i := range 50 {
-		target := mapNamed(fmt.Sprint("map", i))
-		l.proposeAll(command.AppendDeclare(nil, timeout, target, limited))
-		for j := range 20 {
-			l.proposeAll(put(target, fmt.Sprint(j), 1))
-		}
-	}
-	for i := range maxIdleLogEntries {
-		l.proposeAll(put(mapNamed("other"), fmt.Sprint(i), 1))
-	}
-	l.maxVictimBytes, l.maxRounds = 0, 0
-	l.proposeAll(put(mapNamed("other"), "last", 1))
-	if l.maxVictimBytes > 0 {
-		t.Errorf("%d bytes of victims for a write that needs no eviction", l.maxVictimBytes)
-	}
-	l.proposeAll(put(mapNamed("map7"), "new", 1))
-	if l.maxRounds > 2 || l.Table("map7").Len() != 10 {
-		t.Errorf("the next write took %d rounds; the map has %d entries", l.maxRounds, l.Table("map7").Len())
 	}
 }
 

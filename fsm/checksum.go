@@ -2,38 +2,16 @@ package fsm
 
 import (
 	"encoding/binary"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/store"
 )
 
-// Hash returns the last applied log index and a hash of the entire state. Replicas at the same
-// index return the same hash. It visits every entry, at about 0.2 µs each, and blocks
-// [Machine.Apply] while it runs.
-//
-// The hash covers entries with their versions, tags and expiry times, options, registrations, request results,
-// removals, the memory limit and the clock. Sets are hashed by summing the hashes of their
-// elements, because iteration order differs between Go maps and after a restore. This detects
-// accidental divergence but not deliberate tampering; see Bellare and Micciancio, "A New Paradigm
-// for Collision-free Hashing", 1997.
-func (m *Machine) Hash() (index, hash uint64) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.state.index, m.state.hash()
-}
-
 // A Checksum is the state hash computed by a [command.Checksum] operation, with the index of the
 // log entry that contained it. All nodes compute the same Hash for the same Index.
 type Checksum struct{ Index, Hash uint64 }
-
-// Checksum returns the result of the most recent [command.Checksum] operation, or the zero value if
-// there was none.
-func (m *Machine) Checksum() Checksum {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.checksum
-}
 
 // hash returns a digest of the whole state.
 func (st *state) hash() uint64 {
@@ -96,6 +74,15 @@ func (st *state) hashOrigins() (sum uint64) {
 	return sum
 }
 
+func (st *state) hashRegistry() (sum uint64) {
+	var record []byte
+	for id, r := range st.registrations {
+		record = appendRegistration(record[:0], id, r)
+		sum += xxhash.Sum64(record)
+	}
+	return sum
+}
+
 // digest hashes a sequence of numbers and strings. Strings are length-prefixed, so the input is
 // unambiguous.
 type digest struct{ xxhash.Digest }
@@ -117,4 +104,39 @@ func (d *digest) writeNumbers(numbers ...uint64) {
 func (d *digest) writeString(s string) {
 	d.writeNumbers(uint64(len(s)))
 	_, _ = d.WriteString(s)
+}
+
+const (
+	// checkpointInterval is the cluster time between two checkpoints, in nanoseconds.
+	checkpointInterval = int64(4 * time.Second)
+	// MaxCheckpoints is the maximum number of checkpoints that [Machine.Checkpoints] returns. Two
+	// replicas have a checkpoint in common unless one lags by more than three checkpoint intervals.
+	MaxCheckpoints = 5
+)
+
+// A Checkpoint is the running checksum of the log entries applied up to Index. Replicas that have
+// applied the same log have the same Sum at the same Index.
+type Checkpoint struct{ Index, Sum uint64 }
+
+// logChecksum is the running checksum of the applied log.
+//
+// Under continuous writes, replicas are rarely at the same index at the same time. So each one
+// remembers the checksum at the entries that moved the applied clock into a new interval. Those
+// entries depend only on the log, so all replicas choose the same ones.
+type logChecksum struct {
+	sum    uint64                         // checksum up to the last applied log entry; included in snapshots
+	recent [MaxCheckpoints - 1]Checkpoint // newest first; not part of snapshots
+}
+
+// add extends the checksum by a log entry that moved the applied clock from before to after.
+func (c *logChecksum) add(index uint64, entry []byte, before, after int64) {
+	var b [24]byte
+	binary.LittleEndian.PutUint64(b[0:], c.sum)
+	binary.LittleEndian.PutUint64(b[8:], index)
+	binary.LittleEndian.PutUint64(b[16:], xxhash.Sum64(entry))
+	c.sum = xxhash.Sum64(b[:])
+	if before/checkpointInterval != after/checkpointInterval {
+		copy(c.recent[1:], c.recent[:])
+		c.recent[0] = Checkpoint{index, c.sum}
+	}
 }

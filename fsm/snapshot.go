@@ -3,6 +3,8 @@ package fsm
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
+	"unsafe"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/codec"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -10,6 +12,134 @@ import (
 	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
+
+// Snapshot record types. The first byte of a record is its type. Numbers are big-endian and fixed-size, so
+// the machine can compute the size of a snapshot from its counters.
+//
+//	header  index clock wall version limit log-checksum budget member
+//	map     type flags ttl entries bytes policy name
+//	entry   version expiry birth flags schema key-length [tags] key value    of the preceding map
+//	origin  id firstPending maxNotAfter row*          row = sequence notAfter code version
+//	removed version* firstVersion                     one version for each slot of removals
+//	tags    latest (tag gap)*                         omitted if no tag was ever invalidated
+//
+// Registration records have a variable size; see appendRegistration.
+const (
+	recordHeader = iota + 1
+	recordMap
+	recordEntry
+	recordOrigin
+	recordRemovals
+	recordRegistration
+	recordTagHistory
+)
+
+const (
+	headerRecordSize  = 1 + 9*8             // excluding the name of the budget's member
+	mapRecordSize     = 1 + 8 + 1 + 3*8 + 1 // excluding the map's name
+	entryRecordSize   = 1 + 3*8 + 1 + 4 + 4 // excluding tags, key and value
+	originRecordSize  = 1 + 8 + 8 + 8       // excluding the rows, of rowSize bytes each
+	rowSize           = 8 + 8 + 1 + 8
+	removalRecordSize = 1 + 8*(removalSlots+1)
+)
+
+// taggedFlag is set in an entry record's flags if the record includes tags.
+const taggedFlag = 0x80
+
+// encodingShift is the bit offset of the encoding in a map record's flags.
+const encodingShift = 2
+
+func appendHeader(b []byte, index uint64, clock, wallTime int64, version uint64, limit int64, logSum uint64,
+	budget command.Budget) []byte {
+	b = binary.BigEndian.AppendUint64(append(b, recordHeader), index)
+	b = binary.BigEndian.AppendUint64(b, uint64(clock))
+	b = binary.BigEndian.AppendUint64(b, uint64(wallTime))
+	b = binary.BigEndian.AppendUint64(b, version)
+	b = binary.BigEndian.AppendUint64(b, uint64(limit))
+	b = binary.BigEndian.AppendUint64(b, logSum)
+	b = binary.BigEndian.AppendUint64(b, uint64(budget.Bytes))
+	b = binary.BigEndian.AppendUint64(b, uint64(budget.Limit))
+	return append(binary.BigEndian.AppendUint64(b, uint64(budget.PinnedLimit)), budget.Member...)
+}
+
+func appendMap(b []byte, s *mapContents, name string) []byte {
+	b = binary.BigEndian.AppendUint64(append(b, recordMap), uint64(s.mapType))
+	b = append(b, byte(boolToBit(s.ttl.declared)|boolToBit(s.declared)<<1)|s.encoding<<encodingShift)
+	b = binary.BigEndian.AppendUint64(b, uint64(s.ttl.nanoseconds))
+	b = binary.BigEndian.AppendUint64(b, uint64(s.limits.entries))
+	b = binary.BigEndian.AppendUint64(b, uint64(s.limits.bytes))
+	return append(append(b, byte(s.limits.policy)), name...)
+}
+
+// appendEntryHeader appends an entry's record, except for the value.
+func appendEntryHeader(b []byte, key string, v *store.Value) []byte {
+	b = binary.BigEndian.AppendUint64(append(b, recordEntry), v.Version())
+	b = binary.BigEndian.AppendUint64(b, uint64(v.Expiry()))
+	b = binary.BigEndian.AppendUint64(b, uint64(v.Birth()))
+	tags := v.Tags()
+	b = append(b, v.Format().Flags()|byte(boolToBit(tags != nil))*taggedFlag)
+	b = binary.BigEndian.AppendUint32(b, v.Format().Schema())
+	b = binary.BigEndian.AppendUint32(b, uint32(len(key)))
+	if tags != nil {
+		b = command.AppendTags(b, tags)
+	}
+	return append(b, key...)
+}
+
+func appendOrigin(b []byte, id uint64, o *origin, clock int64) []byte {
+	b = binary.BigEndian.AppendUint64(append(b, recordOrigin), id)
+	b = binary.BigEndian.AppendUint64(b, o.firstPending)
+	b = binary.BigEndian.AppendUint64(b, uint64(o.maxNotAfter))
+	o.eachLiveRow(clock, func(r row) {
+		b = binary.BigEndian.AppendUint64(b, r.sequence)
+		b = binary.BigEndian.AppendUint64(b, uint64(r.notAfter))
+		b = append(b, byte(r.result.Code))
+		b = binary.BigEndian.AppendUint64(b, r.result.Version)
+	})
+	return b
+}
+
+func boolToBit(b bool) uint64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// record encodes the removals as a snapshot record.
+func (r *removals) record() []byte {
+	b := make([]byte, 1, removalRecordSize)
+	b[0] = recordRemovals
+	for _, version := range r.slots {
+		b = binary.BigEndian.AppendUint64(b, version)
+	}
+	b = b[:removalRecordSize-8] // if r.slots is nil, this extends b with a zero version for each slot
+	return binary.BigEndian.AppendUint64(b, r.firstVersion)
+}
+
+// record returns the history as a snapshot record.
+func (h *TagHistory) record() []byte {
+	b := binary.BigEndian.AppendUint64([]byte{recordTagHistory}, h.latest)
+	for _, r := range h.records {
+		b = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(b, r.tag), r.gap)
+	}
+	return b
+}
+
+// appendRegistration appends the snapshot record of a registration.
+func appendRegistration(b []byte, id MapID, r Registration) []byte {
+	b = binary.AppendUvarint(append(b, recordRegistration), uint64(id.Type))
+	b = codec.AppendBytes(append(b, byte(boolToBit(r.HadOptions))), id.Name)
+	b = r.Overrides.Append(r.Declared.Append(r.revision.Append(b)))
+	b = binary.AppendUvarint(b, uint64(len(r.Registrants)))
+	for _, p := range r.Registrants {
+		b = p.Append(b)
+		for _, o := range p.Options.List() {
+			b = binary.AppendUvarint(b, p.declaredAt[o.Field])
+		}
+	}
+	return b
+}
 
 // A Builder constructs a new state from the records of a snapshot. The running machine is
 // unaffected until the Builder is passed to [Machine.Adopt].
@@ -161,6 +291,52 @@ func (b *Builder) readOrigin(r []byte) error {
 	return nil
 }
 
+func (b *Builder) readRegistration(record []byte) error {
+	c := &codec.Reader{Rest: record}
+	kind, flags := c.Uvarint("map type"), c.Byte("flags")
+	id := MapID{string(c.Bytes("map name", command.MaxName)), command.MapType(kind)}
+	r := Registration{HadOptions: flags == 1, revision: command.ReadRevision(c),
+		Declared: command.ReadOptionSet(c), Overrides: command.ReadOptionSet(c)}
+	n := c.Count("number of processes", 1)
+	r.Registrants = make([]Registrant, 0, min(n, maxRegistrants))
+	for len(r.Registrants) < cap(r.Registrants) && c.Err == nil {
+		p := Registrant{Declaration: command.ReadDeclaration(c)}
+		for _, o := range p.Options.List() {
+			p.declaredAt[o.Field] = uint64(c.Int63("order"))
+		}
+		r.Registrants = append(r.Registrants, p)
+	}
+	if c.Err != nil {
+		return malformed("registration of map %q: %v", id.Name, c.Err)
+	}
+	if _, ok := b.state.registrations[id]; ok || flags > 1 || n > maxRegistrants || len(c.Rest) > 0 {
+		return malformed("invalid or duplicate registration of map %q with %d processes", id.Name, n)
+	}
+	b.state.registrations[id] = r
+	b.overhead += int64(cap(r.Registrants)) * int64(unsafe.Sizeof(Registrant{}))
+	return nil
+}
+
+func (b *Builder) readTagHistory(r []byte) error {
+	h := TagHistory{latest: binary.BigEndian.Uint64(r)}
+	if r = r[8:]; h.latest > b.state.version || len(r)/8 > maxTagRecords+maxTagRecords/8 {
+		return malformed("invalid tag history: %d tags, last version %d", len(r)/8, h.latest)
+	}
+	for r := range slices.Chunk(r, 8) {
+		h.records = append(h.records, tagRecord{binary.BigEndian.Uint32(r), binary.BigEndian.Uint32(r[4:])})
+	}
+	b.state.tagHistory = h
+	return nil
+}
+
+func (r *removals) restore(record []byte) {
+	r.slots = make([]uint64, removalSlots)
+	for i := range r.slots {
+		r.slots[i] = binary.BigEndian.Uint64(record[8*i:])
+	}
+	r.firstVersion = binary.BigEndian.Uint64(record[8*removalSlots:])
+}
+
 // Account returns an [Account] in which only Used, Limit and Index are set. Used covers the entries
 // restored so far. Limit and Index come from the snapshot's header.
 func (b *Builder) Account() Account {
@@ -173,50 +349,3 @@ var recordOverhead = [256]int64{recordMap: 5 << 10, recordOrigin: 2 << 10, recor
 
 // Overhead returns the estimated memory, in bytes, of everything restored so far other than entries.
 func (b *Builder) Overhead() int64 { return b.overhead }
-
-// Adopt replaces the machine's state with the one built by b, which must not be used afterwards.
-// Existing [Table] pointers remain valid, and a concurrent reader sees either the old or the new
-// state of a map. Open views are aborted with [ErrStateReplaced].
-func (m *Machine) Adopt(b *Builder) {
-	defer m.Local.Shrink()
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.closed {
-		return
-	}
-	m.Views.abortAll(ErrStateReplaced)
-	m.replacedVersion = max(m.replacedVersion, m.state.version)
-	m.tables.adopt(b.state.maps)
-	*m.worklist = *b.worklist
-	m.Registry.update(func() { *m.state = *b.state }) // readers of registrations do not take mu
-	m.published.copyFrom(m.state)
-	m.History.tracker.rebase(&m.state.removals)
-	m.worklist.finishMaps() // prepare the maps for eviction: this node may become leader before the next log entry
-	m.Visibility.update()
-	m.Balancer.incomingBytes = 0
-	m.Balancer.rebalance()
-}
-
-// Close permanently discards the state. Later log entries are ignored and lookups find nothing,
-// even if a panic has corrupted the state.
-func (m *Machine) Close() {
-	defer m.markClosed()
-	m.Reset()
-}
-
-func (m *Machine) markClosed() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.closed = true
-	clear(m.state.maps)
-	for _, t := range m.tables.byName {
-		t.current.Store(nil)
-	}
-}
-
-// Reset discards the state. A node calls it before starting a new incarnation, or to free memory
-// for an incoming snapshot. Existing [Table] pointers remain valid.
-func (m *Machine) Reset() {
-	m.published.resets.Add(1)
-	m.Adopt(NewBuilder())
-}

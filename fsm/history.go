@@ -88,25 +88,21 @@ func (h *History) firstInvalidation(tags command.Tags, since uint64) uint64 {
 	return h.state.tagHistory.First(tags, since)
 }
 
-// tracker records the exact version of the last removal of each key that is being loaded. It is indexed by
-// the hash of the map's name, and then by the hash of the key.
-//
-// The replicated slots of [removals] give only an upper bound, which rises whenever another key in the same
-// slot is removed. If the tracker shows that a key is unchanged, the loader can make its write conditional
-// on the current version instead of the version at which the load started. An unrelated removal can then
-// fail the write only while that write is in flight.
-//
-// The tracker is not replicated, and no operation depends on it. The machine's mutex guards it.
-type tracker map[uint64]*trackedMap
-
-type trackedMap struct {
-	clearedVersion uint64 // version of the last Clear or Drop
-	keys           map[uint64]trackedKey
-}
-
-type trackedKey struct {
-	refs           int
-	removedVersion uint64 // version of the last removal; an upper bound if it predates tracking
+// recordRemoval records the removal of a key, or of all keys of the map if keyHash is wholeMap.
+func (h *History) recordRemoval(mapHash, keyHash, version uint64) {
+	h.state.removals.add(mapHash, keyHash, version)
+	if len(h.tracker) == 0 {
+		return
+	}
+	switch tracked := h.tracker[mapHash]; {
+	case tracked == nil:
+	case keyHash == wholeMap:
+		tracked.clearedVersion = version
+	default:
+		if k, ok := tracked.keys[keyHash]; ok {
+			tracked.keys[keyHash] = trackedKey{k.refs, max(k.removedVersion, version)}
+		}
+	}
 }
 
 // A Tracking makes [KeyState].Changed exact for one key until it is stopped.
@@ -134,9 +130,6 @@ func (h *History) Track(name, key string) (Tracking, KeyState) {
 	return t, h.keyState(name, key)
 }
 
-// Track is [History.Track] for a key of this map.
-func (t *Table) Track(key string) (Tracking, KeyState) { return t.history.Track(t.name, key) }
-
 // Stop stops tracking. It must be called only once. Stopping the zero Tracking does nothing.
 func (t Tracking) Stop() {
 	if t.history == nil {
@@ -153,21 +146,66 @@ func (t Tracking) Stop() {
 	}
 }
 
-// recordRemoval records the removal of a key, or of all keys of the map if keyHash is wholeMap.
-func (h *History) recordRemoval(mapHash, keyHash, version uint64) {
-	h.state.removals.add(mapHash, keyHash, version)
-	if len(h.tracker) == 0 {
-		return
+// removalSlots is the number of slots in removals, which take 32 KB. A conditional write of a loaded value
+// fails, and is retried, if another key in the same slot was removed concurrently. With 5,000 removals per
+// second and a write latency of 2 ms, that affects about one write in 400.
+const removalSlots = 4096
+
+// removals records the version at which each key was last removed. SetManyIfUnchanged needs it to reject a
+// loaded value whose key was deleted during the load. It is part of the replicated state.
+//
+// Each slot holds the highest version of all keys that hash to it, so a key may appear to have been removed
+// later than it was. The conditional write then fails needlessly, and the loader gets the exact version
+// from the [tracker] and retries. A deletion is recorded with its own version. An expiry or eviction is
+// recorded with the version of the removed entry, because it does not imply that the value changed in the
+// source. Clear and Drop are recorded once for the whole map.
+type removals struct {
+	slots []uint64 // allocated on the first removal, because many Raft groups stay empty
+	// firstVersion is the version at which the cluster started. The removals of any previous cluster are
+	// unknown, so if a load started before firstVersion, its key is assumed to have been removed since.
+	firstVersion uint64
+}
+
+// wholeMap replaces the key hash when all entries of a map are removed.
+const wholeMap = 0
+
+func nameHash[B string | []byte](name B) uint64 { return xxhash.Sum64([]byte(name)) }
+
+func (r *removals) add(name, key, version uint64) {
+	if r.slots == nil {
+		r.slots = make([]uint64, removalSlots)
 	}
-	switch tracked := h.tracker[mapHash]; {
-	case tracked == nil:
-	case keyHash == wholeMap:
-		tracked.clearedVersion = version
-	default:
-		if k, ok := tracked.keys[keyHash]; ok {
-			tracked.keys[keyHash] = trackedKey{k.refs, max(k.removedVersion, version)}
-		}
+	slot := &r.slots[(name^key)%removalSlots]
+	*slot = max(*slot, version)
+}
+
+// last returns an upper bound on the version at which a key, or its whole map, was last removed.
+func (r *removals) last(name, key uint64) uint64 {
+	if r.slots == nil {
+		return 0
 	}
+	return max(r.slots[(name^key)%removalSlots], r.slots[(name^wholeMap)%removalSlots])
+}
+
+// tracker records the exact version of the last removal of each key that is being loaded. It is indexed by
+// the hash of the map's name, and then by the hash of the key.
+//
+// The replicated slots of [removals] give only an upper bound, which rises whenever another key in the same
+// slot is removed. If the tracker shows that a key is unchanged, the loader can make its write conditional
+// on the current version instead of the version at which the load started. An unrelated removal can then
+// fail the write only while that write is in flight.
+//
+// The tracker is not replicated, and no operation depends on it. The machine's mutex guards it.
+type tracker map[uint64]*trackedMap
+
+type trackedMap struct {
+	clearedVersion uint64 // version of the last Clear or Drop
+	keys           map[uint64]trackedKey
+}
+
+type trackedKey struct {
+	refs           int
+	removedVersion uint64 // version of the last removal; an upper bound if it predates tracking
 }
 
 // last returns the version of a key's last removal. It reports false if the key is not tracked.

@@ -12,6 +12,26 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
+func TestResetEmptiesMachine(t *testing.T) {
+	r := newReplica(t)
+	empty := r.hash()
+	table := r.Table(sessions.Name)
+	for range 2 {
+		p := batchOf(alice, 1, 1, 0, set("k", "v", explicitTTL(second)), declareTTL(5))
+		if err := r.Apply(9, entryOf(7, 8, nil, p)); err != nil {
+			t.Fatal(err)
+		}
+		r.expectEntry("k", "v@1 until 1000000007")
+		r.Reset()
+		if r.hash() != empty || r.Index() != 0 || r.Clock() != 0 || r.Planner.HasExpiringEntries() || table.Len() != 0 {
+			t.Error("Reset left some state")
+		}
+		if r.Table(sessions.Name) != table {
+			t.Error("Reset replaced the table")
+		}
+	}
+}
+
 // After entries are removed, the machine has no pointer to them, even if no reader and no log
 // entry follows. A single entry of a cleared map would keep all its entries in memory, because
 // they are linked in eviction order.

@@ -1,0 +1,143 @@
+package fsm
+
+import (
+	"bytes"
+	"errors"
+	"math"
+	"slices"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
+	"github.com/inelpandzic/imdgo/snapshot"
+)
+
+// A restored node returns the same results as the others.
+func TestRestoredReplicaMatchesOthers(t *testing.T) {
+	h, m := newHistory(7), newReplica(t)
+	other := newReplica(t)
+	for i := range 400 {
+		b := h.randomLogEntry()
+		want := slices.Concat(h.model.apply(b)...)
+		for _, r := range []*replica{m, other} {
+			r.delivered = nil
+			if err := r.Apply(uint64(i+1), b.encode()); err != nil {
+				t.Fatal(err)
+			}
+			if !slices.Equal(r.delivered, want) {
+				t.Fatalf("batch %d: %v, want %v", i, r.delivered, want)
+			}
+		}
+		if i%37 == 0 {
+			var stream bytes.Buffer
+			view, err := m.View()
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := view.WriteTo(&stream); err != nil {
+				t.Fatal(err)
+			}
+			view.Close()
+			other = restoreReplica(t, stream.Bytes())
+		}
+	}
+	if m.hash() != other.hash() {
+		t.Error("the nodes have different states")
+	}
+}
+
+func TestBuilderRejectsInvalidRecords(t *testing.T) {
+	head := appendHeader(nil, 1, 2, 3, 4, 1<<20, 0, command.Budget{Bytes: 1})
+	table := appendMap(nil, &mapContents{mapType: 1, mapOptions: mapOptions{limits: noLimits}}, "m")
+	entry := appendEntryHeader(nil, "k", store.NewValue(store.Header{Version: 4}, nil, nil))
+	from := appendOrigin(nil, 1, &origin{
+		firstPending: 1,
+		maxNotAfter:  9,
+		rows:         []row{{1, 9, command.Result{Code: 1}}},
+	}, 0)
+	for name, records := range map[string][][]byte{
+		"record before the header": {table},
+		"two heads":                {head, head},
+		"empty record":             {head, {}},
+		"unknown type":             {head, {99}},
+		"truncated head":           {head[:10]},
+		"entry without a map":      {head, entry},
+		"truncated entry":          {head, table, entry[:len(entry)-1]},
+		"repeated entry":           {head, table, entry, entry},
+		"repeated map":             {head, table, table},
+		"truncated map":            {head, table[:5]},
+		"repeated origin":          {head, from, from},
+		"budget of 0 bytes":        {appendHeader(nil, 1, 2, 3, 4, 5, 0, command.Budget{})},
+		"long name of a member":    {append(slices.Clone(head), make([]byte, command.MaxName+1)...)},
+		"entries above the limit": {appendHeader(nil, 1, 2, 3, 4, store.Cost(1, 0)-1, 0, command.Budget{Bytes: 1}),
+			table, entry},
+		"time after 292 years": {appendHeader(nil, 1, math.MaxInt64, 3, 4, 5, 0, command.Budget{Bytes: 1})},
+		"maximum version":      {appendHeader(nil, 1, 2, 3, math.MaxUint64, 5, 0, command.Budget{Bytes: 1})},
+		"limit of 0 bytes":     {appendHeader(nil, 1, 2, 3, 4, 0, 0, command.Budget{Bytes: 1})},
+		"entry limit of 0": {head,
+			appendMap(nil, &mapContents{mapOptions: mapOptions{limits: limits{bytes: 1}}}, "m")},
+		"unknown policy": {head,
+			appendMap(nil, &mapContents{mapOptions: mapOptions{limits: limits{1, 1, 99}}}, "m")},
+		"truncated origin": {head, from[:len(from)-1]},
+		"version above the header's version": {head, table, appendEntryHeader(nil, "k",
+			store.NewValue(store.Header{Version: 5}, nil, nil))},
+		"negative deadline": {head, table, appendEntryHeader(nil, "k",
+			store.NewValue(store.Header{Version: 4, Expiry: -1}, nil, nil))},
+		"unknown encoding": {head, table, appendEntryHeader(nil, "k",
+			store.NewValue(store.Header{Version: 4, Format: command.NewFormat(3)}, nil, nil))},
+	} {
+		b := NewBuilder()
+		var err error
+		for _, r := range records {
+			if err = b.Record(r); err != nil {
+				break
+			}
+		}
+		if !errors.Is(err, snapshot.ErrCorrupt) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func FuzzBuilder(f *testing.F) {
+	f.Add(appendMap(nil, &mapContents{
+		mapType:    1,
+		mapOptions: mapOptions{limits: noLimits},
+	}, "m"), appendEntryHeader(nil, "k", store.NewValue(store.Header{Version: 4}, nil, nil)))
+	f.Add(appendOrigin(nil, 1, &origin{
+		firstPending: 1,
+		maxNotAfter:  9,
+		rows:         []row{{1, 9, command.Result{Code: 1}}},
+	}, 0), []byte{recordMap})
+	f.Fuzz(func(t *testing.T, a, b []byte) {
+		build := NewBuilder()
+		head := appendHeader(nil, 1, 2, 3, 4, math.MaxInt64, 0, command.Budget{Bytes: math.MaxInt64})
+		if err := errors.Join(build.Record(head), build.Record(a),
+			build.Record(b)); err != nil {
+			return
+		}
+		m := newReplica(t)
+		m.Adopt(build)
+		m.do(m.Clock()+1, set("k", "v", command.TTL{}))
+	})
+}
+
+// BenchmarkTransfer writes a view and restores it.
+func BenchmarkTransfer(b *testing.B) {
+	const n = 1_000_000
+	m := filledMachine(b, n, 0, 0)
+	for b.Loop() {
+		view, err := m.View()
+		if err != nil {
+			b.Fatal(err)
+		}
+		build := NewBuilder()
+		d := snapshot.NewDecoder(build.Record)
+		_, err = view.WriteTo(d)
+		view.Close()
+		if err := errors.Join(err, d.Close()); err != nil {
+			b.Fatal(err)
+		}
+	}
+	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/n, "ns/entry")
+}

@@ -1,0 +1,105 @@
+package fsm
+
+import (
+	"container/heap"
+	"slices"
+
+	"github.com/inelpandzic/imdgo/internal/store"
+)
+
+// worklist tracks the maps that need maintenance, so that idle maps add no cost to a log entry. The
+// machine's mutex guards it.
+type worklist struct {
+	expiries  *store.ExpiryQueue
+	busy      []*mapState           // maps that need maintenance after the current log entry
+	evictable store.Heap[*mapState] // maps with evictable entries, by descending age
+	proposing []*mapState           // maps that are proposing victims for the next log entry
+	rankedAt  uint64                // state version at which the ages in evictable are computed
+	scratch   []*store.Entry        // reused by all index rebuilds
+}
+
+// worklistItem holds the fields that the [worklist] needs in each map.
+type worklistItem struct {
+	worklist *worklist
+	busy     bool  // the map is in worklist.busy
+	heapPos  int32 // 1-based position in worklist.evictable; 0 if absent
+
+	// The results of the policy's Oldest and Penalty methods, as last cached by worklist.oldestMap, or 0.
+	oldest  uint64
+	penalty float64
+
+	cleared bool // the map was cleared or dropped, and needs no more maintenance
+}
+
+func newWorklist() *worklist { return &worklist{expiries: new(store.ExpiryQueue)} }
+
+// markBusy schedules the map for maintenance after the current log entry.
+func (s *mapState) markBusy() {
+	if !s.busy {
+		s.busy = true
+		s.worklist.busy = append(s.worklist.busy, s)
+	}
+}
+
+// finishMaps does the maintenance of the busy maps.
+func (w *worklist) finishMaps() {
+	w.busy = slices.DeleteFunc(w.busy, func(s *mapState) bool {
+		s.busy = s.finish()
+		return !s.busy
+	})
+}
+
+// finish does the maintenance that follows a log entry. It reports whether the map needs more after the
+// next log entry, even if it is not written.
+func (s *mapState) finish() (more bool) {
+	if s.cleared {
+		return false
+	}
+	s.byteGrowth.update()
+	s.entryGrowth.update()
+	s.worklist.scratch = s.entries.Rebuild(s.worklist.scratch)
+	if s.policy != nil && s.policy.Len() > 0 && s.heapPos == 0 {
+		s.worklist.evictable.Update(s)
+	}
+	return s.entries.Rebuilding() || s.needsShrinking() || !s.limits.unlimited() && !s.byteGrowth.idle()
+}
+
+// Before implements [store.HeapItem].
+func (s *mapState) Before(other *mapState) bool { return s.age() > other.age() }
+
+// HeapIndex implements [store.HeapItem].
+func (s *mapState) HeapIndex() *int32 { return &s.heapPos }
+
+// age returns the number of versions by which the map's oldest entry precedes worklist.rankedAt, multiplied
+// by the map's eviction penalty. The map with the highest age is evicted from first.
+func (s *mapState) age() float64 {
+	return float64(int64(s.worklist.rankedAt-s.oldest)) * max(s.penalty, 1)
+}
+
+// rerank reorders the evictable maps by their ages (see mapState.age) at the given version. The order
+// changes over time, because a map with an eviction penalty ages faster than the others. With n maps,
+// rerank does its work at most once every n writes, so the amortized cost per write is constant.
+func (w *worklist) rerank(version uint64) {
+	if version-w.rankedAt >= uint64(len(w.evictable)) {
+		w.rankedAt = version
+		heap.Init(&w.evictable)
+	}
+}
+
+// oldestMap returns the evictable map with the highest age, or nil. It refreshes ages lazily, at the top of
+// the heap, so those of other maps may be overestimates.
+func (w *worklist) oldestMap() *mapState {
+	for len(w.evictable) > 0 {
+		s := w.evictable[0]
+		if s.policy == nil || s.policy.Len() == 0 {
+			w.evictable.Remove(s)
+			continue
+		}
+		s.oldest, _ = s.policy.Oldest()
+		s.penalty = s.policy.Penalty()
+		if w.evictable.Update(s); w.evictable[0] == s {
+			return s
+		}
+	}
+	return nil
+}
