@@ -28,7 +28,9 @@ func (p *Partition) Table(name string) *fsm.Table {
 }
 
 // canServe reports whether this node holds a replica that has applied the log up to index.
-func (p *Partition) canServe(index uint64) bool { return p.hasReplica.Load() && p.HasApplied(index) }
+func (p *Partition) canServe(index uint64) bool {
+	return p.hasReplica.Load() && p.epochs.HasApplied(index)
+}
 
 // Read returns the cache entry for key from the local replica. It returns [ErrNoReplica] unless the replica
 // has applied the log up to index, and up to the highest index that any earlier read on this node has

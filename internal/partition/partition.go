@@ -22,6 +22,7 @@ import (
 // partition's epochs. An epoch is one Raft group for the partition, with a fixed set of voters.
 type Partition struct {
 	*group.Group
+	epochs      *group.Epochs
 	owner       *Partitions
 	groupNumber uint16              // the Raft group number: partition index + 1, since the metadata group is 0
 	currentRow  atomic.Pointer[row] // the last applied row of the placement table, or nil
@@ -45,25 +46,25 @@ func newPartition(owner *Partitions, index int) *Partition {
 	share := owner.partitionedBytes(owner.cfg.Metadata.Budget().Total)
 	budget := memory.NewBudget(share/MinCount, false) // until the table sets a limit
 	budget.MaxLogEntry = budget.LogLimit
-	p.Group = group.New(group.Config{
+	p.Group, p.epochs = group.NewPartition(owner.cfg.Metadata, group.PartitionConfig{
+		Config: group.Config{
+			Timeout:       owner.cfg.Timeout,
+			Admit:         func(transport.ClusterID, transport.Incarnation) bool { return false },
+			IsMember:      p.isPeer,
+			Budget:        budget,
+			RequestMemory: owner.RequestMemory,
+			Fail:          func(error) { wait.Notify(owner.replicaFailed) },
+			Panicked:      owner.cfg.Fail,
+			Metrics:       owner.cfg.Metrics,
+			Log:           owner.cfg.Log.With("partition", index),
+		},
 		Number:          p.groupNumber,
-		Metadata:        owner.cfg.Metadata,
-		Source:          owner.cfg.Source,
-		Timeout:         owner.cfg.Timeout,
-		Admit:           func(transport.ClusterID, transport.Incarnation) bool { return false },
-		IsMember:        p.isPeer,
 		MaxSnapshotSize: p.maxSnapshotSize,
 		MayRespond:      owner.InContact,
 		Leader:          p.leader,
 		Contact:         p.lastContact,
 		OnRejected:      func(forward.Leader) { p.voterHint.Add(1) },
-		Budget:          budget,
-		RequestMemory:   owner.RequestMemory,
 		OtherLogs:       p.otherLogs,
-		Fail:            func(error) { wait.Notify(owner.replicaFailed) },
-		Panicked:        owner.cfg.Fail,
-		Metrics:         owner.cfg.Metrics,
-		Log:             owner.cfg.Log.With("partition", index),
 	})
 	return p
 }

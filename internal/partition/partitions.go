@@ -268,7 +268,7 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 				if r := q.currentRow.Load(); r == nil || r.Epoch < t.Rows[i].Epoch {
 					wg.Go(func() {
 						q.applyRow(ctx, m, &t.Rows[i])
-						q.CatchUp(ctx)
+						q.epochs.CatchUp(ctx)
 					})
 				}
 			}

@@ -42,7 +42,7 @@ func (p *Partition) retain() bool {
 	if current == nil || !p.hasReplica.Load() {
 		return p.retainedEpoch.Load() > 0
 	}
-	if _, err := p.Seal(nil); errors.Is(err, group.ErrNoReplica) {
+	if _, err := p.epochs.Seal(nil); errors.Is(err, group.ErrNoReplica) {
 		return false // any other error is reported later, when the coordinator seals the replica again
 	}
 	p.leaveCluster(current.Epoch)
@@ -66,7 +66,7 @@ func (p *Partition) takeRetained(m *membership.Member, adopted bool) uint64 {
 	if adopted || !p.owner.previousProcess.Load().isPreviousCluster(m) {
 		return retained
 	}
-	p.Discard()
+	p.epochs.Discard()
 	if newest := p.newestEpochOnDisk(); newest > 0 && p.previousIdentity(m, newest) != nil {
 		p.removeEpochDirs(0)
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/placement"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
-	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 const (
@@ -23,8 +22,6 @@ const (
 	// rowTimeout is how long a request for a newer epoch waits for this node to apply that epoch's row of
 	// the placement table.
 	rowTimeout = time.Second
-	// stopPollInterval is how often a node checks whether its previous replica has stopped.
-	stopPollInterval = 10 * time.Millisecond
 )
 
 // errWrongEpoch is returned for a request about an epoch other than the current one.
@@ -41,15 +38,15 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 	p.transitionStart.Store(time.Now().UnixNano())
 	defer p.transitionStart.Store(0)
 	if p.Replica() != nil {
-		if _, err := p.Seal(nil); err != nil {
+		if _, err := p.epochs.Seal(nil); err != nil {
 			p.owner.cfg.Log.Debug("failed to stop replica", "partition", p.index(), "error", err)
 		}
 	}
-	start := time.Now()
-	for ; !p.HasShutDown() && time.Since(start) < transitionTimeout; wait.Sleep(ctx, stopPollInterval) {
-		if ctx.Err() != nil {
-			return
-		}
+	stopCtx, cancel := context.WithTimeout(ctx, transitionTimeout)
+	stopped := p.epochs.AwaitShutdown(stopCtx)
+	cancel()
+	if !stopped && ctx.Err() != nil {
+		return
 	}
 	local := p.takeLocalState(m, next)
 	isVoter := local.isVoter
@@ -61,9 +58,9 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 	action := chooseTransition(next, local)
 	switch action {
 	case dropState, startEmpty:
-		p.Discard()
+		p.epochs.Discard()
 	case resumeFiles:
-		p.HideUntilCaughtUp()
+		p.epochs.HideUntilCaughtUp()
 		r, err = p.resume(m, next)
 		if r == nil && err == nil && p.newestEpochOnDisk() == next.Epoch {
 			p.sealedEpoch.Store(next.Epoch)
@@ -77,7 +74,7 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 	p.cancelRequests()
 	needsReplica := isVoter && r == nil && err == nil
 	if needsReplica && p.sealedEpoch.Load() != next.Epoch {
-		r, err = p.StartEpoch(p.identity(m, next.Epoch), m.Pool(), p.epochConfig(next, action == startEmpty))
+		r, err = p.epochs.Start(p.identity(m, next.Epoch), m.Pool(), p.epochConfig(next, action == startEmpty))
 	}
 	if err != nil && !p.dropReplica(next, fmt.Errorf("starting epoch %d: %w", next.Epoch, err)) {
 		return
@@ -109,7 +106,7 @@ func (p *Partition) checkFailure(m *membership.Member) {
 	p.lock()
 	defer p.unlock()
 	r := p.currentRow.Load()
-	if err := p.Failure(); err != nil && r != nil {
+	if err := p.epochs.Failure(); err != nil && r != nil {
 		p.dropReplica(r, err)
 	}
 }
@@ -128,10 +125,10 @@ func (p *Partition) dropReplica(r *row, reason error) bool {
 	}
 	p.owner.cfg.Log.Warn("lost partition replica",
 		"event", "replica_lost", "partition", p.index(), "error", reason)
-	if _, err := p.Seal(nil); err != nil {
+	if _, err := p.epochs.Seal(nil); err != nil {
 		p.owner.cfg.Log.Debug("failed to stop corrupt replica", "partition", p.index(), "error", err)
 	}
-	p.Discard()
+	p.epochs.Discard()
 	p.hasReplica.Store(false)
 	p.sealedEpoch.Store(r.Epoch)
 	p.LeaderChanged()
@@ -161,11 +158,11 @@ func (p *Partition) inEpoch(ctx context.Context, epoch uint64, f func() error) e
 	return f()
 }
 
-// seal permanently stops this node's replica of an epoch, and describes its log; see [group.Group.Seal].
+// seal permanently stops this node's replica of an epoch, and describes its log; see [group.Epochs.Seal].
 func (p *Partition) seal(ctx context.Context, epoch uint64,
 	followers []processID) (report placement.Report, err error) {
 	err = p.inEpoch(ctx, epoch, func() (err error) {
-		report, err = p.Seal(placement.NodesOf(followers))
+		report, err = p.epochs.Seal(placement.NodesOf(followers))
 		if err == nil {
 			p.sealedEpoch.Store(epoch)
 		}
@@ -193,8 +190,8 @@ func (p *Partition) startLearner(ctx context.Context, m *membership.Member, epoc
 		if p.sealedEpoch.Load() == epoch {
 			return errSealed
 		}
-		p.Discard()
-		r, err := p.Start(p.identity(m, epoch), m.Pool())
+		p.epochs.Discard()
+		r, err := p.epochs.StartLearner(p.identity(m, epoch), m.Pool())
 		if err == nil {
 			m.RunPartition(r, false)
 		}
@@ -208,7 +205,7 @@ func (p *Partition) discard() {
 	defer p.unlock()
 	p.Detach()
 	p.Stop()
-	p.Discard()
+	p.epochs.Discard()
 	p.leaveCluster(0)
 }
 
@@ -233,8 +230,8 @@ func (p *Partition) abandon(ctx context.Context, m *membership.Member, epoch uin
 		if self := p.owner.self(m); node != self || p.currentRow.Load().isVoter(self) || p.Replica() == nil {
 			return nil
 		}
-		_, err := p.Seal(nil)
-		p.Discard()
+		_, err := p.epochs.Seal(nil)
+		p.epochs.Discard()
 		return err
 	})
 }
@@ -276,12 +273,12 @@ func (p *Partition) resume(m *membership.Member, next *row) (*group.Replica, err
 	files := p.epochDir(newest)
 	id := p.previousIdentity(m, newest)
 	if id == nil && newest == next.Epoch && !group.IsSealed(files) {
-		return p.Resume(p.identity(m, newest), m.Pool(), files)
+		return p.epochs.Resume(p.identity(m, newest), m.Pool(), files)
 	}
 	if id == nil {
 		id = p.identity(m, newest)
 	}
-	return nil, p.LoadSealed(id, m.Pool(), files)
+	return nil, p.epochs.LoadSealed(id, files)
 }
 
 // identity returns the identity of this node's replica in an epoch. Each epoch gets its own cluster ID, so

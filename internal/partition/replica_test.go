@@ -55,12 +55,14 @@ func start(t *testing.T, net *rpctest.Net, name, dir string) *process {
 func (p *process) boot(dir string) {
 	p.Helper()
 	budget := memory.NewBudget(2<<20, false)
-	metadata := group.New(group.Config{
-		Source:  clock.System{},
-		Timeout: time.Second,
-		Budget:  budget,
-		Fail:    p.fail,
-		Log:     p.log,
+	metadata := group.NewMetadata(group.MetadataConfig{
+		Config: group.Config{
+			Timeout: time.Second,
+			Budget:  budget,
+			Fail:    p.fail,
+			Log:     p.log,
+		},
+		Source: clock.System{},
 	})
 	id := &group.Identity{Name: p.name, Incarnation: p.node.Incarnation}
 	id.SetCluster(7) // shared by all nodes

@@ -3,7 +3,6 @@ package group
 import (
 	"errors"
 
-	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
@@ -11,7 +10,7 @@ import (
 
 // OriginID returns the client ID under which this process submits operations. It implements
 // [forward.Origin].
-func (r *Replica) OriginID() uint64 { return r.group.Origin }
+func (r *Replica) OriginID() uint64 { return r.origin }
 
 // Leads reports whether leader is this replica's own incarnation. It implements [forward.Origin].
 func (r *Replica) Leads(leader transport.Incarnation) bool { return leader == r.Incarnation }
@@ -24,7 +23,7 @@ func (r *Replica) Submit(batch command.Batch, reject func(command.Rejection)) {
 // Pool returns the connection pool and the recipient for forwarding operations to leader. It implements
 // [forward.Origin].
 func (r *Replica) Pool(leader transport.Incarnation) (*rpc.Pool, rpc.Recipient) {
-	return r.pool, rpc.Recipient{Incarnation: leader, Group: r.group.cfg.Number, Kind: rpc.KindForward}
+	return r.pool, rpc.Recipient{Incarnation: leader, Group: r.number, Kind: rpc.KindForward}
 }
 
 var errNotMember = errors.New("sender is not a cluster member")
@@ -32,23 +31,10 @@ var errNotMember = errors.New("sender is not a cluster member")
 // handleForward handles operations that another node forwarded to this one. It rejects them if the sender
 // has been removed from the cluster; the sender must rejoin first.
 func (r *Replica) handleForward(req *rpc.Incoming, _ bool) bool {
-	if !r.isMember(req.Sender) {
+	if !r.role.isMember(r.raftNode, req.Sender.ID()) {
 		req.Reject(rpc.Failed, errNotMember)
 		return true
 	}
-	if r.IsMetadata() {
-		forward.Receive(req, r.Submit)
-	} else {
-		r.group.responder.Receive(req, r.Submit)
-	}
+	r.role.receive(req, r.Submit)
 	return true
-}
-
-// isMember reports whether a node is in the configuration of the metadata group.
-func (r *Replica) isMember(node rpc.Sender) bool {
-	metadata := r
-	if !r.IsMetadata() {
-		metadata = r.group.cfg.Metadata.Replica()
-	}
-	return metadata != nil && metadata.Servers().Contains(node.ID())
 }

@@ -69,7 +69,7 @@ func (in *incomingSnapshot) addRecord(b []byte) error {
 	if !in.started {
 		declaredSize, _ = in.Remaining() // excludes the first chunk, which already arrived
 		in.builder.SetProtocolVersion(in.ProtocolVersion())
-		if err := in.fsm.recordProtocolVersion(in.ProtocolVersion()); err != nil {
+		if err := in.fsm.dir.RaiseProtocolVersion(in.ProtocolVersion()); err != nil {
 			return err
 		}
 	}
@@ -310,7 +310,7 @@ func (l raftLogStore) StoreLogs(logs []*raft.Log) (err error) {
 		if entry.Type != raft.LogCommand {
 			continue
 		}
-		if err := l.fsm.recordProtocolVersion(command.ProtocolVersionOf(entry.Data)); err != nil {
+		if err := l.fsm.dir.RaiseProtocolVersion(command.ProtocolVersionOf(entry.Data)); err != nil {
 			return err
 		}
 	}

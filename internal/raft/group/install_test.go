@@ -33,19 +33,19 @@ type installFixture struct {
 func newInstallFixture(t *testing.T, budget int64) *installFixture {
 	limits := memory.Budget{Entries: budget, Log: 1 << 30, LogLimit: 1 << 30}
 	r := newStateMachine(fsmConfig{
-		recordProtocolVersion: new(Group).recordProtocolVersion,
-		metrics:               new(metrics.Node),
-		state:                 fsm.New(nil),
-		clock:                 clock.New(clock.System{}),
-		life:                  newLifetime(nil, nil),
-		term:                  func() uint64 { return 5 },
-		onRestored:            func() {},
-		onReconfigured:        func() {},
-		markSeen:              func(uint64) {},
-		onApplyError:          func(err error) { t.Error(err) },
-		budget:                func() memory.Budget { return limits },
-		maxSnapshotSize:       func() int64 { return 1 << 40 },
-		logger:                hclog.NewNullLogger(),
+		id:              new(Identity),
+		role:            &metadataRole{seen: new(seenTracker), logger: hclog.NewNullLogger()},
+		dir:             noDirectory{},
+		metrics:         new(metrics.Node),
+		state:           fsm.New(nil),
+		clock:           clock.New(clock.System{}),
+		life:            newLifetime(func(err error) { t.Error(err) }, nil),
+		term:            func() uint64 { return 5 },
+		onRestored:      func() {},
+		onReconfigured:  func() {},
+		budget:          func() memory.Budget { return limits },
+		maxSnapshotSize: func() int64 { return 1 << 40 },
+		logger:          hclog.NewNullLogger(),
 	})
 	r.attach(newMemoryStorage(storageConfigOf(r)))
 	ring := r.log.(retainingLog).Ring
@@ -162,14 +162,12 @@ func TestEntriesAreIgnoredWhileStateIsDropped(t *testing.T) {
 		t.Fatal(err)
 	}
 	b.storage.snapshots = receivedStore{in: in}
-	var seenIndex uint64
-	b.markSeen = func(index uint64) { seenIndex = index }
 	if err := b.Restore(io.NopCloser(nil)); err != nil {
 		t.Fatal(err)
 	}
 	// An on-disk snapshot can end with a barrier, which no replica applies. If its index got into a
 	// bookmark, other nodes would wait for it until the next write.
-	if seenIndex != 8 {
+	if _, seenIndex := b.role.(*metadataRole).seen.load(); seenIndex != 8 {
 		t.Errorf("readers have seen entry %d, want 8, the last one that was applied", seenIndex)
 	}
 	if b.stateDropped.Load() || b.state.Account().Entries != 8 || b.meta.Index != 500 {

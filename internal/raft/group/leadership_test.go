@@ -76,14 +76,20 @@ func withLeader(t *testing.T, test func(*testing.T, *testLeader)) {
 }
 
 func newTestLeader(t *testing.T, number uint16) *testLeader {
-	cfg := Config{Source: clock.System{}, Timeout: time.Minute, Budget: memory.NewBudget(1<<30, false),
+	cfg := Config{Timeout: time.Minute, Budget: memory.NewBudget(1<<30, false),
 		Log: hclog.NewNullLogger(), Fail: func(err error) { t.Error(err) }}
+	g := NewMetadata(MetadataConfig{Config: cfg, Source: clock.System{}})
 	if number != 0 {
-		cfg.Metadata, cfg.Number = New(cfg), number
-		cfg.Leader = func() (forward.Leader, bool) { return forward.Leader{}, false }
-		cfg.MayRespond = func() bool { return true }
+		g, _ = NewPartition(g, PartitionConfig{
+			Config:     cfg,
+			Number:     number,
+			Leader:     func() (forward.Leader, bool) { return forward.Leader{}, false },
+			Contact:    func() time.Time { return time.Time{} },
+			MayRespond: func() bool { return true },
+			OtherLogs:  func() (int64, bool) { return 0, false },
+		})
 	}
-	g, network := New(cfg), new(rpctest.Net)
+	network := new(rpctest.Net)
 	node := network.Add(t, "a:1")
 	id, err := NewIdentity("a:1", nil)
 	if err != nil {

@@ -25,6 +25,11 @@ type limits struct {
 	memoryRequestIndex atomic.Uint64 // index of the last log entry for which requestMemory was called
 }
 
+func newLimits(budget *atomic.Pointer[memory.Budget], state *fsm.Machine, clock *clock.Clock,
+	maxEntrySize func() int64, requestMemory func()) *limits {
+	return &limits{budget: budget, state: state, clock: clock, maxEntrySize: maxEntrySize, requestMemory: requestMemory}
+}
+
 // Budget returns the current memory budget.
 func (l *limits) Budget() memory.Budget { return *l.budget.Load() }
 

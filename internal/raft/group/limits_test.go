@@ -18,8 +18,10 @@ func TestEvictionsResumeIfTheLimitDoesNotRise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, requests := memory.NewBudget(1<<20, false), 0
 		b.Entries, b.PinnedLimit, b.CanGrow = 1000, 1000, true
-		g := New(Config{Source: clock.Default(), Budget: b, RequestMemory: func() { requests++ },
-			Log: hclog.NewNullLogger()})
+		g := NewMetadata(MetadataConfig{
+			Config: Config{Budget: b, RequestMemory: func() { requests++ }, Log: hclog.NewNullLogger()},
+			Source: clock.Default(),
+		})
 		g.Clock.Start(int64(time.Hour))
 		defer g.Clock.Reset()
 		write := func() {

@@ -15,39 +15,36 @@ const minOutage = time.Second
 //
 // It is computed on demand, from timestamps that replication records anyway.
 type leaderContact struct {
-	start time.Time    // when the group was created, which counts as a contact
-	last  atomic.Int64 // time of the last contact, in nanoseconds since start
+	compute func() time.Time // returns the time according to those timestamps, or the zero time
+	start   time.Time        // when the group was created, which counts as a contact
+	last    atomic.Int64     // time of the last contact, in nanoseconds since start
+}
+
+func newLeaderContact(compute func() time.Time) *leaderContact {
+	return &leaderContact{compute: compute, start: time.Now()}
 }
 
 func (c *leaderContact) time() time.Time { return c.start.Add(time.Duration(c.last.Load())) }
 
-func (c *leaderContact) advance(to time.Time) {
-	next := int64(to.Sub(c.start))
-	for last := c.last.Load(); next > last && !c.last.CompareAndSwap(last, next); last = c.last.Load() {
+// update records and returns the time of the last contact; see [Group.UpdateContact].
+func (c *leaderContact) update() time.Time {
+	next := int64(c.compute().Sub(c.start))
+	for {
+		last := c.last.Load()
+		if next <= last || c.last.CompareAndSwap(last, next) {
+			return c.time()
+		}
 	}
 }
 
-// Outage returns a nonzero ID if this node has had no reachable leader of the group for at least a second,
-// and 0 otherwise. The ID is constant during one outage, and differs from those of all earlier ones.
-func (g *Group) Outage() uint64 {
-	if time.Since(g.contact.time()) < minOutage {
+// outage returns the result of [Group.Outage].
+func (c *leaderContact) outage() uint64 {
+	if time.Since(c.time()) < minOutage {
 		return 0
 	}
-	if last := g.UpdateContact(); time.Since(last) >= minOutage {
-		return uint64(last.Sub(g.contact.start)) + 1
+	last := c.update()
+	if time.Since(last) >= minOutage {
+		return uint64(last.Sub(c.start)) + 1
 	}
 	return 0
-}
-
-// UpdateContact records and returns the last time at which this node had a reachable leader. That time is
-// computed from replication timestamps, which are discarded when the replica stops or its leadership
-// changes, so UpdateContact must be called before either event.
-func (g *Group) UpdateContact() time.Time {
-	if g.cfg.Contact != nil {
-		g.contact.advance(g.cfg.Contact())
-	} else if r := g.Replica(); r != nil {
-		g.contact.advance(r.rpc.LastAppend())
-		g.contact.advance(r.quorumContact())
-	}
-	return g.contact.time()
 }

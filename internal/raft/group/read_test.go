@@ -28,7 +28,10 @@ func (s *hookSource) Elapsed() time.Duration {
 // The lease was held throughout, so the read must return it.
 func TestReadFindsAnEntryThatIsRenewedDuringTheRead(t *testing.T) {
 	source := new(hookSource)
-	g := New(Config{Source: source, Budget: memory.NewBudget(1<<30, false), Log: hclog.NewNullLogger()})
+	g := NewMetadata(MetadataConfig{
+		Config: Config{Budget: memory.NewBudget(1<<30, false), Log: hclog.NewNullLogger()},
+		Source: source,
+	})
 	renew := func(index uint64, timestamp time.Duration) {
 		ttl := command.TTL{Nanoseconds: int64(time.Minute), Explicit: true}
 		set := command.AppendSet(nil, command.Set, 1000, command.Target{Name: "m"}, "lease", ttl, []byte("v"), nil)

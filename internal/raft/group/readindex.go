@@ -37,7 +37,7 @@ func (r *Replica) ReadIndex(ctx context.Context) (ReadIndex, error) {
 		return ReadIndex{}, errNotConfirmed
 	}
 	committed := r.raft.CommitIndex()
-	p := ReadIndex{Time: r.group.Clock.Now()}
+	p := ReadIndex{Time: r.fsm.clock.Now()}
 	if p.Time == 0 {
 		return ReadIndex{}, errNotConfirmed // the cluster time is unknown
 	}
@@ -46,7 +46,7 @@ func (r *Replica) ReadIndex(ctx context.Context) (ReadIndex, error) {
 		return ReadIndex{}, errors.Join(errNotConfirmed, err)
 	}
 	p.Index = lastCommand(r.storage.log, entry, r.fsm.lastApplied.Load)
-	failpoint.At("read index taken", r.group.Clock.Source)
+	failpoint.At("read index taken", r.fsm.clock.Source)
 	if !r.confirmTerm(ctx, term) {
 		return ReadIndex{}, errNotConfirmed
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
@@ -13,7 +14,7 @@ import (
 // an internal map. It is never evicted. Only the leader may write records, because all nodes depend on
 // them.
 type Record struct {
-	group  *Group
+	writes *forward.Queue
 	table  *fsm.Table
 	target command.Target
 	ttl    command.TTL
@@ -21,12 +22,18 @@ type Record struct {
 
 // Record returns the named record. The name must satisfy [command.IsInternal].
 func (g *Group) Record(name string, ttl command.TTL) *Record {
-	kind := command.NewMapType(uint64(value.String))
-	return &Record{g, g.State.Table(name), command.Target{Type: kind, Name: name, Declared: true}, ttl}
+	return newRecord(g.State, g.Writes, name, ttl)
+}
+
+func newRecord(state *fsm.Machine, writes *forward.Queue, name string, ttl command.TTL) *Record {
+	target := command.Target{Type: command.NewMapType(uint64(value.String)), Name: name, Declared: true}
+	return &Record{writes: writes, table: state.Table(name), target: target, ttl: ttl}
 }
 
 // Record is [Group.Record] for a record that never expires.
-func (r *Replica) Record(name string) *Record { return r.group.Record(name, command.TTL{}) }
+func (r *Replica) Record(name string) *Record {
+	return newRecord(r.fsm.state, r.writes, name, command.TTL{})
+}
 
 // Watch returns a channel that is signaled when the value may have changed.
 func (r *Record) Watch() <-chan struct{} { return r.table.Watch(r.target.Type).Changed }
@@ -44,7 +51,7 @@ func (r *Record) Load() (b []byte, version uint64) {
 // the record's map if necessary. This node must be the leader.
 func (r *Record) Replace(ctx context.Context, oldVersion uint64, b []byte) (replaced bool, err error) {
 	for {
-		outcome, err := r.group.Writes.DoAsLeader(ctx, len(b), func(dst []byte, timeout uint64) []byte {
+		outcome, err := r.writes.DoAsLeader(ctx, len(b), func(dst []byte, timeout uint64) []byte {
 			return command.AppendSetIfVersion(dst, timeout, r.target, "", oldVersion, r.ttl, b, nil)
 		})
 		switch {
@@ -57,7 +64,7 @@ func (r *Record) Replace(ctx context.Context, oldVersion uint64, b []byte) (repl
 		case outcome.Code != command.NotDeclared:
 			return false, fmt.Errorf("writing record %q: unexpected result code %d", r.target.Name, outcome.Code)
 		}
-		_, err = r.group.Writes.DoAsLeader(ctx, 0, func(dst []byte, timeout uint64) []byte {
+		_, err = r.writes.DoAsLeader(ctx, 0, func(dst []byte, timeout uint64) []byte {
 			option := command.Option{Field: command.FieldPolicy, Value: uint64(command.Essential)}
 			return command.AppendDeclare(dst, timeout, r.target, []command.Option{option})
 		})

@@ -2,15 +2,9 @@ package group
 
 import (
 	"errors"
-	"fmt"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
-	"github.com/inelpandzic/imdgo/internal/raft/datadir"
-	"github.com/inelpandzic/imdgo/internal/raft/logstore"
-	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
-	"github.com/inelpandzic/imdgo/snapshot"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // A cluster that has lost its quorum can be recovered as a new cluster, from the state of one node. That
@@ -35,7 +29,7 @@ func (g *Group) StopAndKeepState() (last protocol.LogPosition, err error) {
 	finished := make(chan result, 1)
 	r.stop(func() {
 		last := r.LastPosition()
-		finished <- result{last, errors.Join(r.applyUpTo(last.Index), r.storage.removeOlderSnapshot())}
+		finished <- result{last, errors.Join(r.remains().applyUpTo(last.Index), r.storage.removeOlderSnapshot())}
 	}, false)
 	select {
 	case f := <-finished:
@@ -45,80 +39,16 @@ func (g *Group) StopAndKeepState() (last protocol.LogPosition, err error) {
 	}
 }
 
-// applyUpTo applies the remaining log entries up to index last. Raft must have shut down.
-func (r *Replica) applyUpTo(last uint64) error {
-	if !r.HasState() {
-		return errStateDropped
-	}
-	for index := r.fsm.applied().Index + 1; index <= last; index++ {
-		var entry raft.Log
-		if err := r.storage.log.GetLog(index, &entry); err != nil {
-			return fmt.Errorf("reading log entry %d: %w", index, err)
-		}
-		if entry.Type == raft.LogCommand {
-			r.fsm.Apply(&entry)
-		}
-	}
-	return r.Failure()
-}
-
-// initFromState makes an in-memory replica start from the group's current state, at the log position and
-// with the voters that epoch specifies.
-func (r *Replica) initFromState(epoch *Epoch) error {
-	voters := raft.Configuration{Servers: epoch.Voters}
-	sink, err := r.storage.snapshots.Create(1, epoch.Index, epoch.Term, voters, epoch.Index, nil)
-	if err != nil {
-		return err
-	}
-	r.fsm.meta = stateMeta{LogPosition: epoch.LogPosition, configuration: voters, configurationIndex: epoch.Index}
-	r.fsm.lastApplied.Store(r.State().Account().Index)
-	r.Voting.resumed = r.IsMetadata()
-	return errors.Join(snapshot.Persist(sink, nil), r.storage.stable.SetUint64([]byte(logstore.TermKey), epoch.Term))
+// StartRecovered is like [Group.Start], but bootstraps a new cluster from the group's in-memory state. It is for
+// nodes without a data directory. last is the last position in the old log, and members is the initial
+// configuration.
+func (g *Group) StartRecovered(id *Identity, pool *rpc.Pool, last protocol.LogPosition,
+	members Servers) (*Replica, error) {
+	return g.replicas.startFromState(id, pool, Epoch{LogPosition: last, Voters: members}, true)
 }
 
 // WriteSnapshot writes the group's state to an empty directory, as the initial snapshot of a cluster with the
 // given members. from is the last position in the old log.
 func (g *Group) WriteSnapshot(dir string, id *Identity, last protocol.LogPosition, members Servers) error {
-	return g.writeState(dir, id, last, raft.Configuration{Servers: members})
-}
-
-func (g *Group) writeState(dir string, id *Identity, last protocol.LogPosition, voters raft.Configuration) (err error) {
-	log, err := logstore.OpenDurable(logstore.DurableConfig{
-		Path:             datadir.LogPathIn(dir),
-		Incarnation:      uint64(id.Incarnation),
-		Create:           true,
-		Limit:            g.Budget().LogLimit,
-		OnFull:           func() {},
-		OnFailure:        func(error) {},
-		WaitDisconnected: func() bool { return false },
-	})
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, log.Close()) }()
-	if err := errors.Join(log.SetCluster(uint64(id.Cluster())),
-		log.SetUint64([]byte(logstore.TermKey), last.Term)); err != nil {
-		return err
-	}
-	files, err := snapshot.NewFileStore(snapshot.FileStoreConfig{
-		Dir:      dir,
-		Cluster:  func() uint64 { return uint64(id.Cluster()) },
-		Finished: log.SetSnapshotIndex,
-		Timeout:  snapshotStallTimeout,
-		Log:      newRaftLogger(g.cfg.Log),
-	})
-	if err != nil {
-		return err
-	}
-	view, err := g.State.View()
-	if err != nil {
-		return err
-	}
-	defer view.Close()
-	// The transport is only used to encode the addresses.
-	sink, err := files.Create(1, last.Index, last.Term, voters, last.Index, new(raftrpc.Transport))
-	if err != nil {
-		return err
-	}
-	return snapshot.Persist(sink, view)
+	return g.replicas.writeState(dir, id, last, members)
 }

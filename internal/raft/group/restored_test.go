@@ -59,19 +59,20 @@ func (r recordingLeader) Submit(batch command.Batch, _ func(command.Rejection)) 
 func TestOwnWriteInSnapshotIsReadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timestamp = int64(time.Hour)
-		g := New(Config{
-			Source:  frozenSource{},
-			Timeout: time.Minute,
-			Budget:  memory.NewBudget(1<<30, false),
-			Log:     hclog.NewNullLogger(),
+		g := NewMetadata(MetadataConfig{
+			Config: Config{
+				Timeout: time.Minute,
+				Budget:  memory.NewBudget(1<<30, false),
+				Log:     hclog.NewNullLogger(),
+			},
+			Source: frozenSource{},
 		})
-		g.Origin = 7
 		g.Clock.RaiseFloor(timestamp - 1) // from an earlier snapshot
-		r, err := g.newReplica(new(Identity), nil, "")
+		r, err := g.replicas.open(new(Identity), "")
 		if err != nil {
 			t.Fatal(err)
 		}
-		g.replica.Store(r)
+		g.current.set(r)
 		leader := recordingLeader{batches: make(chan command.Batch, 1)}
 		sender := forward.NewSender(g.Writes, func() (forward.Leader, bool) {
 			return forward.Leader{Origin: leader}, true
@@ -95,9 +96,9 @@ func TestOwnWriteInSnapshotIsReadable(t *testing.T) {
 			}
 		})
 		batch := <-leader.batches
-		batch.Origin = 7
+		batch.Origin = g.Origin
 		g.State.Adopt(buildState(t, batch, timestamp))
-		g.onRestored()
+		r.fsm.finishRestore()
 		running.Wait()
 	})
 }

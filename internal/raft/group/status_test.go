@@ -39,11 +39,13 @@ func awaitMutex(t *testing.T, function string) {
 // A caller requests the memory usage in the middle of a log entry that expires one key and adds two. The
 // result must describe the state either before or after that entry.
 func TestUsageIsConsistentDuringApply(t *testing.T) {
-	g := New(Config{
-		Source:  clock.System{},
-		Timeout: time.Minute,
-		Budget:  memory.NewBudget(1<<30, false),
-		Log:     hclog.NewNullLogger(),
+	g := NewMetadata(MetadataConfig{
+		Config: Config{
+			Timeout: time.Minute,
+			Budget:  memory.NewBudget(1<<30, false),
+			Log:     hclog.NewNullLogger(),
+		},
+		Source: clock.System{},
 	})
 	sample := make(chan Usage, 1)
 	g.State = fsm.New(func(origin, _ uint64, _ []command.Result, _ int64) {
@@ -89,12 +91,14 @@ func (noopMembership) ReportReads(context.Context, []byte)    {}
 // between.
 func TestRoleOfLeaderNamesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := New(Config{
-			Source:  clock.System{},
-			Timeout: time.Minute,
-			Budget:  memory.NewBudget(1<<30, false),
-			Log:     hclog.NewNullLogger(),
-			Fail:    func(err error) { t.Error(err) },
+		g := NewMetadata(MetadataConfig{
+			Config: Config{
+				Timeout: time.Minute,
+				Budget:  memory.NewBudget(1<<30, false),
+				Log:     hclog.NewNullLogger(),
+				Fail:    func(err error) { t.Error(err) },
+			},
+			Source: clock.System{},
 		})
 		id, err := NewIdentity("a:1", nil)
 		if err != nil {

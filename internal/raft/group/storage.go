@@ -240,3 +240,23 @@ func (s *stableStore) SetUint64(key []byte, n uint64) error {
 	}
 	return err
 }
+
+// A directory is the data directory of a node: a [datadir.Dir], or [noDirectory].
+type directory interface {
+	Path() string
+	Join(transport.Incarnation, transport.ClusterID) error
+	// RaiseProtocolVersion records that the directory contains data in the given protocol version, so that an older
+	// release can tell that it cannot use it. It must be called before any such data is stored.
+	RaiseProtocolVersion(uint8) error
+	RecordFiles() error
+	Watch(context.Context) error
+}
+
+// noDirectory is the directory of a node that keeps everything in memory.
+type noDirectory struct{}
+
+func (noDirectory) Path() string                                          { return "" }
+func (noDirectory) Join(transport.Incarnation, transport.ClusterID) error { return nil }
+func (noDirectory) RaiseProtocolVersion(uint8) error                      { return nil }
+func (noDirectory) RecordFiles() error                                    { return nil }
+func (noDirectory) Watch(context.Context) error                           { return nil }

@@ -84,16 +84,3 @@ func (m *stateMachine) snapshotPredatesDowngrade() bool {
 	index := m.version.downgradeIndex.Load()
 	return index > 0 && m.storage.snapshots.Newest().Index < index
 }
-
-// recordProtocolVersion records in the data directory that it contains data in the given protocol version,
-// so that an older release can tell that it cannot use the directory. It must be called before any such
-// data is stored.
-func (g *Group) recordProtocolVersion(version uint8) error {
-	if g.cfg.Metadata != nil {
-		return g.cfg.Metadata.recordProtocolVersion(version)
-	}
-	if g.cfg.Dir == nil {
-		return nil
-	}
-	return g.cfg.Dir.RaiseProtocolVersion(version)
-}

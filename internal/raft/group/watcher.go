@@ -17,16 +17,15 @@ const reportReadsTimeout = time.Second
 
 // A watcher is the task that reacts to the events of a running replica's Raft node.
 type watcher struct {
-	node          *raftNode
-	life          *lifetime
-	fsm           *stateMachine
-	proposer      *proposer.Proposer
-	leadership    *Leadership
-	versions      *Versions
-	sender        *forward.Sender
-	updateContact func() time.Time
-	onLeading     func()
-	logger        hclog.Logger
+	node       *raftNode
+	life       *lifetime
+	fsm        *stateMachine
+	proposer   *proposer.Proposer
+	leadership *Leadership
+	versions   *Versions
+	sender     *forward.Sender
+	contact    *leaderContact
+	logger     hclog.Logger
 }
 
 // run observes Raft, and runs the leader's tasks while this node leads.
@@ -60,7 +59,7 @@ func (w *watcher) run(m Membership) {
 			w.notifyLeaderChange(m)
 			w.logReachability(o, unreachable)
 		case leading := <-w.node.raft.LeaderCh():
-			w.updateContact() // record the last contact now, before unresponsive followers are forgotten
+			w.contact.update() // record the last contact now, before unresponsive followers are forgotten
 			stop()
 			stop = func() {}
 			if leading {
@@ -88,7 +87,7 @@ func (w *watcher) notifyLeaderChange(m Membership) {
 // lead starts the leader's tasks. The returned function stops them.
 func (w *watcher) lead(m Membership) (stop func()) {
 	ctx, cancel := context.WithCancel(w.life.ctx)
-	cluster := &leaderHooks{Membership: m, fsm: w.fsm, versions: w.versions, sender: w.sender, onLeading: w.onLeading}
+	cluster := &leaderHooks{Membership: m, fsm: w.fsm, versions: w.versions, sender: w.sender}
 	tasks := panics.Group{Fail: w.life.onPanic}
 	tasks.Go(func() { w.proposer.Lead(ctx, cluster) })
 	tasks.Go(func() { m.Lead(ctx) })
@@ -130,10 +129,9 @@ func (w *watcher) logReachability(o raft.Observation, unreachable map[raft.Serve
 // leaderHooks implements [proposer.Cluster].
 type leaderHooks struct {
 	Membership
-	fsm       *stateMachine
-	versions  *Versions
-	sender    *forward.Sender
-	onLeading func()
+	fsm      *stateMachine
+	versions *Versions
+	sender   *forward.Sender
 }
 
 // OnAccepting redirects the pending writes to this node.
@@ -143,7 +141,7 @@ func (h *leaderHooks) OnAccepting() { h.sender.LeaderChanged() }
 func (h *leaderHooks) Prepare(ctx context.Context) bool {
 	h.versions.proposed.Store(0) // discard any protocol version proposed in an earlier term
 	h.fsm.state.Visibility.FinishReplay()
-	h.onLeading()
+	h.fsm.role.onLeading()
 	if !h.PrepareLeadership(ctx) {
 		return false
 	}

@@ -76,6 +76,9 @@ type Config struct {
 	OnVoteRejected func(*raft.RequestVoteRequest)
 	// Changed, if not nil, is broadcast when a match index advances, or [Transport.Superseded] becomes true.
 	Changed *wait.Signal
+	// RetryUnstarted makes the transport repeat a request that was rejected, because its recipient may be about to
+	// start its replica.
+	RetryUnstarted bool
 	// Metrics records snapshot transfers.
 	Metrics *metrics.Node
 	// Fail is called after a panic, and must stop the node.
@@ -254,11 +257,9 @@ func (t *Transport) appendOnce(id, target transport.NodeID, q *raft.AppendEntrie
 
 var errNotReplicating = errors.New("no longer replicating to follower")
 
-// mayBeStarting reports whether err is a rejection by a node that may be about to start its replica. When
-// the voters of a partition group change, all of them start new replicas at about the same time, so a
-// request can arrive slightly too early. That does not happen in the metadata group, which is group 0.
+// mayBeStarting reports whether err is a rejection by a node that may be about to start its replica.
 func (t *Transport) mayBeStarting(err error) bool {
-	return t.cfg.Group != 0 && t.ctx.Err() == nil && errors.As(err, new(*rpc.RejectedError))
+	return t.cfg.RetryUnstarted && t.ctx.Err() == nil && errors.As(err, new(*rpc.RejectedError))
 }
 
 // callVoter is like call, but retries for up to callTimeout while the recipient may be starting its replica.
