@@ -74,7 +74,8 @@ func measure(ctx context.Context, s settings, stdout, stderr io.Writer) error {
 		if s.steps != nil {
 			fmt.Fprintf(stderr, "step %d of %d: %s\n", i+1, len(s.steps), step.command())
 		}
-		step.options.Command, step.options.Progress = []string{exe, childCommand}, stderr
+		step.options.Command = []string{exe, childCommand}
+		step.options.Progress = stderr
 		if err = suite.Do(ctx, step.options, r); err != nil {
 			break
 		}
@@ -167,7 +168,8 @@ func serveChild() int {
 	signal.Ignore(os.Interrupt) // the parent handles Ctrl-C, and stops this process
 	out := os.Stdout
 	os.Stdout = os.Stderr // keep output of libraries out of the protocol
-	nodes, cache := node.NewHost(), new(local.Host)
+	nodes := node.NewHost()
+	cache := new(local.Host)
 	handlers := nodes.Handlers()
 	for op, h := range cache.Handlers() {
 		handlers[op] = h

@@ -51,6 +51,9 @@ func (s *settings) planReadmeRuns(quick bool, stderr io.Writer) error {
 			return fmt.Errorf("-numbers: %s is missing or lacks the result markers: run in the bench directory", path)
 		}
 	}
-	s.summaryPath, s.markdownPath, s.jsonPath, s.svgPath = projectReadme, benchReadme, numbersJSON, numbersSVG
+	s.summaryPath = projectReadme
+	s.markdownPath = benchReadme
+	s.jsonPath = numbersJSON
+	s.svgPath = numbersSVG
 	return nil
 }

@@ -99,9 +99,14 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 
 // applyQuickMode reduces a run to about two minutes.
 func applyQuickMode(o *suite.Options) {
-	o.Rounds, o.Duration, o.Entries, o.Large = 1, 250*time.Millisecond, 100_000, 100_000
+	o.Rounds = 1
+	o.Duration = 250 * time.Millisecond
+	o.Entries = 100_000
+	o.Large = 100_000
 	o.Products = min(o.Products, 50_000)
-	o.Idle, o.Serve, o.Rate = min(o.Idle, 3*time.Second), time.Second, 200
+	o.Idle = min(o.Idle, 3*time.Second)
+	o.Serve = time.Second
+	o.Rate = 200
 }
 
 func (s *settings) check(rest []string) error {
@@ -140,7 +145,8 @@ func (s *settings) parseSystems(list string) error {
 		}
 		s.options.Systems = append(s.options.Systems, found)
 		if s.hasBaseline(name) {
-			found.Name, found.Title = name+report.Before, found.Title+", before"
+			found.Name = name + report.Before
+			found.Title += ", before"
 			found.Description = "the same, in the build of -before"
 			s.options.Systems = append(s.options.Systems, found)
 		}

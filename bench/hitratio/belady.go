@@ -13,7 +13,8 @@ func optimum(t *trace, entries int) (hits int) {
 		last[k] = len(t.keys)
 	}
 	for i := len(t.keys) - 1; i >= 0; i-- {
-		next[i], last[t.keys[i]] = last[t.keys[i]], i
+		next[i] = last[t.keys[i]]
+		last[t.keys[i]] = i
 	}
 	nextUse := make([]int, t.distinctKeys) // for each key, the index of its next request; -1 if it is not cached
 	for k := range nextUse {

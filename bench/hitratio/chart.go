@@ -64,7 +64,8 @@ func (r *report) chart() string {
 			if !real {
 				opacity = generatedOpacity
 			}
-			at, width := y+n*(chartBarHeight+2), share*(chartWidth-chartLeft-chartRight)
+			at := y + n*(chartBarHeight+2)
+			width := share * (chartWidth - chartLeft - chartRight)
 			fmt.Fprintf(&b, `<rect x="%d" y="%d" width="%.1f" height="%d" fill="%s" opacity="%s"/>`, chartLeft, at,
 				width, chartBarHeight, color, opacity)
 			fmt.Fprintf(&b, `<text x="%.1f" y="%d" font-size="11">%.1f %%</text>`+"\n", chartLeft+width+5,

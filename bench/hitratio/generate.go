@@ -29,7 +29,8 @@ func newRand(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 2026)) 
 type popularity []float64
 
 func newPopularity(s float64, n int) popularity {
-	sums, sum := make(popularity, n), 0.0
+	sums := make(popularity, n)
+	sum := 0.0
 	for r := range sums {
 		sum += math.Pow(float64(r+1), -s)
 		sums[r] = sum
@@ -43,7 +44,8 @@ func (p popularity) draw(rng *rand.Rand) uint32 {
 
 // zipf returns requests with a static Zipf distribution.
 func zipf(s float64, requests, keys int) []uint32 {
-	rng, p := newRand(1), newPopularity(s, keys)
+	rng := newRand(1)
+	p := newPopularity(s, keys)
 	out := make([]uint32, requests)
 	for i := range out {
 		out[i] = p.draw(rng)
@@ -63,7 +65,8 @@ func scan() (out []uint32) {
 
 // zipfWithScans interrupts Zipf requests with scans of keys that are never requested again.
 func zipfWithScans() (out []uint32) {
-	rng, p := newRand(2), newPopularity(.9, 20_000)
+	rng := newRand(2)
+	p := newPopularity(.9, 20_000)
 	next := uint32(20_000)
 	for len(out) < 300_000 {
 		for range 5_000 {
@@ -79,7 +82,8 @@ func zipfWithScans() (out []uint32) {
 
 // zipfWithLoop alternates between Zipf requests and a cyclic scan.
 func zipfWithLoop() (out []uint32) {
-	rng, p := newRand(3), newPopularity(.9, 20_000)
+	rng := newRand(3)
+	p := newPopularity(.9, 20_000)
 	for i := range uint32(150_000) {
 		out = append(out, p.draw(rng), 20_000+i%8_000)
 	}
@@ -100,7 +104,8 @@ func loops() (out []uint32) {
 
 // shifting returns Zipf requests whose hot set drifts continuously, so that every key is popular once.
 func shifting() (out []uint32) {
-	rng, p := newRand(4), newPopularity(.9, 10_000)
+	rng := newRand(4)
+	p := newPopularity(.9, 10_000)
 	for i := range uint32(300_000) {
 		out = append(out, p.draw(rng)+i/10)
 	}
@@ -126,7 +131,8 @@ func recent() []uint32 {
 
 // oneHit alternates between Zipf requests and keys that are requested only once.
 func oneHit() (out []uint32) {
-	rng, p := newRand(6), newPopularity(.9, 20_000)
+	rng := newRand(6)
+	p := newPopularity(.9, 20_000)
 	for i := range uint32(150_000) {
 		out = append(out, p.draw(rng), 20_000+i)
 	}

@@ -136,7 +136,8 @@ func parseSizes(s string) (sizes []size, err error) {
 		} else {
 			res.percent, err = strconv.ParseFloat(field, 64)
 		}
-		if err != nil || res.entries < 0 || !(res.percent >= 0 && res.percent <= 100) || res == (size{}) {
+		inRange := res.entries >= 0 && res.percent >= 0 && res.percent <= 100
+		if err != nil || !inRange || res == (size{}) {
 			return nil, fmt.Errorf("size %q: want a percentage up to 100, or a number of entries as in 1000e", field)
 		}
 		sizes = append(sizes, res)

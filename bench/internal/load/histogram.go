@@ -35,7 +35,8 @@ type recorder struct {
 // Record records the latency of a call.
 func (r *recorder) Record(latency time.Duration) {
 	r.latencies[r.count] = latency
-	if r.count++; r.count == len(r.latencies) {
+	r.count++
+	if r.count == len(r.latencies) {
 		r.Flush()
 	}
 }

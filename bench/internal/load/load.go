@@ -139,7 +139,8 @@ func (c *caller) run(ctx context.Context, until time.Time) {
 			return
 		}
 		err := c.call(ctx, op)
-		if c.count(err); err == nil {
+		c.count(err)
+		if err == nil {
 			c.latencies.Record(time.Since(start))
 		}
 	}
@@ -151,7 +152,8 @@ func (c *caller) count(err error) {
 		c.ops += int64(max(len(c.keys), 1))
 		return
 	}
-	if c.failed++; c.err == nil {
+	c.failed++
+	if c.err == nil {
 		c.err = err
 	}
 	time.Sleep(time.Millisecond) // avoid spinning on calls that fail immediately

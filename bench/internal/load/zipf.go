@@ -9,7 +9,8 @@ import (
 // Zipf returns a generator of numbers in [0, n) whose popularity follows a Zipf distribution. Unlike
 // [rand.Zipf], it accepts exponents below 1. Every generator yields the same sequence for the same arguments.
 func Zipf(n int, exponent float64) func() int {
-	cumulative, sum := make([]float64, n), 0.0
+	cumulative := make([]float64, n)
+	sum := 0.0
 	for rank := range cumulative {
 		sum += math.Pow(float64(rank+1), -exponent)
 		cumulative[rank] = sum

@@ -85,7 +85,8 @@ func Find(name string) (Kind, bool) {
 
 // SkipReason returns why the cache cannot run on this machine, or "" if it can.
 func (k Kind) SkipReason() string {
-	if redis, _ := system.Find("redis"); k.Name == "rueidis" {
+	if k.Name == "rueidis" {
+		redis, _ := system.Find("redis")
 		return redis.SkipReason()
 	}
 	return ""

@@ -41,8 +41,11 @@ func otterOptions[V any](capacity int) *otter.Options[string, V] {
 	}
 }
 
-func (c *otterCache[V]) Set(key string, value V) error { c.c.Set(key, value); return nil }
-func (c *otterCache[V]) Flush()                        { c.c.CleanUp() }
+func (c *otterCache[V]) Set(key string, value V) error {
+	c.c.Set(key, value)
+	return nil
+}
+func (c *otterCache[V]) Flush() { c.c.CleanUp() }
 
 func (c *otterCache[V]) Close() error {
 	c.c.StopAllGoroutines()
@@ -101,8 +104,11 @@ func (c *ristrettoCache[V]) Set(key string, value V) error {
 	return nil
 }
 
-func (c *ristrettoCache[V]) Flush()       { c.c.Wait() }
-func (c *ristrettoCache[V]) Close() error { c.c.Close(); return nil }
+func (c *ristrettoCache[V]) Flush() { c.c.Wait() }
+func (c *ristrettoCache[V]) Close() error {
+	c.c.Close()
+	return nil
+}
 
 func (c *ristrettoCache[V]) Read(keys []string, use func(V) bool) (found int) {
 	for _, key := range keys {
@@ -126,8 +132,11 @@ func (c *theineCache[V]) Set(key string, value V) error {
 	return nil
 }
 
-func (c *theineCache[V]) Flush()       { c.c.Wait() }
-func (c *theineCache[V]) Close() error { c.c.Close(); return nil }
+func (c *theineCache[V]) Flush() { c.c.Wait() }
+func (c *theineCache[V]) Close() error {
+	c.c.Close()
+	return nil
+}
 
 func (c *theineCache[V]) Read(keys []string, use func(V) bool) (found int) {
 	for _, key := range keys {
@@ -146,9 +155,12 @@ func newLRU[V any](capacity int) (Cache[V], error) {
 	return &lruCache[V]{c}, err
 }
 
-func (c *lruCache[V]) Set(key string, value V) error { c.c.Add(key, value); return nil }
-func (c *lruCache[V]) Flush()                        {}
-func (c *lruCache[V]) Close() error                  { return nil }
+func (c *lruCache[V]) Set(key string, value V) error {
+	c.c.Add(key, value)
+	return nil
+}
+func (c *lruCache[V]) Flush()       {}
+func (c *lruCache[V]) Close() error { return nil }
 
 func (c *lruCache[V]) Read(keys []string, use func(V) bool) (found int) {
 	for _, key := range keys {

@@ -12,9 +12,12 @@ func newExpirable[V any](capacity int) (Cache[V], error) {
 	return &expirableCache[V]{expirable.NewLRU[string, V](withHeadroom(capacity), nil, TTL)}, nil
 }
 
-func (c *expirableCache[V]) Set(key string, value V) error { c.c.Add(key, value); return nil }
-func (c *expirableCache[V]) Flush()                        {}
-func (c *expirableCache[V]) Close() error                  { return nil } // its goroutine cannot be stopped
+func (c *expirableCache[V]) Set(key string, value V) error {
+	c.c.Add(key, value)
+	return nil
+}
+func (c *expirableCache[V]) Flush()       {}
+func (c *expirableCache[V]) Close() error { return nil } // its goroutine cannot be stopped
 
 func (c *expirableCache[V]) Read(keys []string, use func(V) bool) (found int) {
 	for _, key := range keys {
@@ -30,9 +33,12 @@ type goCache[V any] struct{ c *gocache.Cache }
 
 func newGoCache[V any](int) (Cache[V], error) { return &goCache[V]{gocache.New(TTL, TTL)}, nil }
 
-func (c *goCache[V]) Set(key string, value V) error { c.c.SetDefault(key, value); return nil }
-func (c *goCache[V]) Flush()                        {}
-func (c *goCache[V]) Close() error                  { return nil }
+func (c *goCache[V]) Set(key string, value V) error {
+	c.c.SetDefault(key, value)
+	return nil
+}
+func (c *goCache[V]) Flush()       {}
+func (c *goCache[V]) Close() error { return nil }
 
 func (c *goCache[V]) Read(keys []string, use func(V) bool) (found int) {
 	for _, key := range keys {

@@ -95,9 +95,12 @@ type syncMap[V any] struct{ m sync.Map }
 
 func newSyncMap[V any](int) (Cache[V], error) { return new(syncMap[V]), nil }
 
-func (c *syncMap[V]) Set(key string, value V) error { c.m.Store(key, value); return nil }
-func (c *syncMap[V]) Flush()                        {}
-func (c *syncMap[V]) Close() error                  { return nil }
+func (c *syncMap[V]) Set(key string, value V) error {
+	c.m.Store(key, value)
+	return nil
+}
+func (c *syncMap[V]) Flush()       {}
+func (c *syncMap[V]) Close() error { return nil }
 
 func (c *syncMap[V]) Read(keys []string, use func(V) bool) (found int) {
 	for _, key := range keys {
@@ -113,9 +116,12 @@ type concurrentMap[V any] struct{ m cmap.ConcurrentMap[string, V] }
 
 func newConcurrentMap[V any](int) (Cache[V], error) { return &concurrentMap[V]{cmap.New[V]()}, nil }
 
-func (c *concurrentMap[V]) Set(key string, value V) error { c.m.Set(key, value); return nil }
-func (c *concurrentMap[V]) Flush()                        {}
-func (c *concurrentMap[V]) Close() error                  { return nil }
+func (c *concurrentMap[V]) Set(key string, value V) error {
+	c.m.Set(key, value)
+	return nil
+}
+func (c *concurrentMap[V]) Flush()       {}
+func (c *concurrentMap[V]) Close() error { return nil }
 
 func (c *concurrentMap[V]) Read(keys []string, use func(V) bool) (found int) {
 	for _, key := range keys {

@@ -233,8 +233,9 @@ func (t valueType[V]) fullImdgo(n int, heap int64) (*imdgoCache[V], error) {
 			}
 			spare := heap - (after.Heap - before.Heap)
 			near := math.Abs(float64(spare)) <= tolerance*float64(heap)
+			cannotShrink := spare < 0 && budget == smallest
 			// The log's size varies, so the search may not converge. The report shows the heap that it reached.
-			if near || spare < 0 && budget == smallest || attempt >= attempts/2 {
+			if near || cannotShrink || attempt >= attempts/2 {
 				return c, nil
 			}
 			budget = max(budget+spare, smallest)

@@ -139,7 +139,8 @@ func drawKeys(length int, next func() int) []string {
 	for range length {
 		text.WriteString(load.Key(uint64(next())))
 	}
-	keys, size := make([]string, length), text.Len()/length
+	keys := make([]string, length)
+	size := text.Len() / length
 	for i := range keys {
 		keys[i] = text.String()[i*size : (i+1)*size]
 	}

@@ -27,7 +27,8 @@ func newRueidis(int) (Cache[Session], error) {
 	}
 	redis, _ := system.Find("redis")
 	c := new(rueidisCache)
-	if c.server, err = redis.Open(system.NodeConfig{Addrs: [][]string{addrs}, Dir: os.TempDir()}); err != nil {
+	c.server, err = redis.Open(system.NodeConfig{Addrs: [][]string{addrs}, Dir: os.TempDir()})
+	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)

@@ -47,7 +47,8 @@ func (h *Host) expiry(args ExpiryArgs) (r ExpiryResult, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), args.Quiet+time.Minute)
 	defer cancel()
 	start := time.Now()
-	if r.Quiet, err = timeWrites(ctx, n, func() bool { return time.Since(start) > args.Quiet }); err != nil {
+	r.Quiet, err = timeWrites(ctx, n, func() bool { return time.Since(start) > args.Quiet })
+	if err != nil {
 		return r, err
 	}
 	// All entries get the same expiry time, which must come after the last of them is written. Estimate how

@@ -185,7 +185,8 @@ func (h *Host) usage(forceGC bool) (u process.Usage, err error) {
 		runtime.GC()         // finalizers and sync.Pool delay freeing by a cycle
 		debug.FreeOSMemory() // garbage must not count as resident
 	}
-	if u, err = process.CurrentUsage(); err != nil {
+	u, err = process.CurrentUsage()
+	if err != nil {
 		return u, err
 	}
 	for _, n := range h.allNodes() {
@@ -204,7 +205,8 @@ func (h *Host) controlProfiling(args ProfileArgs) (none process.None, err error)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if args.CPUProfilePath != "" {
-		if h.cpuProfile, err = os.Create(args.CPUProfilePath); err != nil {
+		h.cpuProfile, err = os.Create(args.CPUProfilePath)
+		if err != nil {
 			return none, err
 		}
 		return none, pprof.StartCPUProfile(h.cpuProfile)

@@ -96,5 +96,8 @@ func (d deployment) openOtter() (*instance, error) {
 	get := func(ctx context.Context, key string, load loader) (string, error) {
 		return cache.Get(ctx, key, otter.LoaderFunc[string, string](load))
 	}
-	return &instance{get, func() error { cache.StopAllGoroutines(); return nil }}, nil
+	return &instance{get, func() error {
+		cache.StopAllGoroutines()
+		return nil
+	}}, nil
 }

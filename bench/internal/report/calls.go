@@ -64,7 +64,8 @@ func (r *Report) callTable(title, caption string, prefixes ...string) table {
 // formatRatio returns the median ratio of a cache's time to that of referenceCache in the same round, which
 // cancels slow changes of the machine's speed. It returns "" unless both were measured.
 func (r *Report) formatRatio(name, cache string) string {
-	f, reference := r.find(name, cache, Time), r.find(name, referenceCache, Time)
+	f := r.find(name, cache, Time)
+	reference := r.find(name, referenceCache, Time)
 	if f == nil || reference == nil {
 		return ""
 	}

@@ -252,7 +252,8 @@ func (r *Report) expiryTable() table {
 		header: []string{"where", "", "quiet p50", "p50", "p99", "removed within"},
 	}
 	for _, where := range []string{"leader", "follower"} {
-		quiet, during := "expiry/"+where+"/quiet", "expiry/"+where+"/during"
+		quiet := "expiry/" + where + "/quiet"
+		during := "expiry/" + where + "/during"
 		for _, system := range r.systems(during) {
 			t.rows = append(t.rows, []string{placeLabels[where], system, r.formatMedian(quiet, system, P50),
 				r.formatRange(during, system, P50), r.formatMedian(during, system, P99),
@@ -276,7 +277,8 @@ func (r *Report) baselineTable() table {
 	for _, f := range r.Results {
 		system, isBefore := strings.CutSuffix(f.System, Before)
 		now, ok := r.Lookup(f.Case, system, f.Metric)
-		if ok && isBefore && f.Median > 0 && f.Metric != Max && f.Metric != Allocs && f.Metric != CollectorPerOp {
+		isCompared := isBefore && !slices.Contains([]Metric{Max, Allocs, CollectorPerOp}, f.Metric)
+		if ok && isCompared && f.Median > 0 {
 			t.rows = append(t.rows, []string{f.Case, system, string(f.Metric), f.Metric.Format(f.Median),
 				f.Metric.Format(now), fmt.Sprintf("%.2f", now/f.Median)})
 		}

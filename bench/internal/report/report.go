@@ -98,7 +98,9 @@ func (r *Report) Add(caseName, system string, metric Metric, value float64) {
 		r.Results = append(r.Results, f)
 	}
 	f.Values = append(f.Values, value)
-	f.Median, f.Min, f.Max = Median(f.Values), slices.Min(f.Values), slices.Max(f.Values)
+	f.Median = Median(f.Values)
+	f.Min = slices.Min(f.Values)
+	f.Max = slices.Max(f.Values)
 }
 
 func (r *Report) find(caseName, system string, metric Metric) *Result {

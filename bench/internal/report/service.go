@@ -47,7 +47,8 @@ func (r *Report) serviceTable() table {
 			"peak resident memory"},
 	}
 	for _, name := range r.cases("service/") {
-		parts, limit := strings.Split(name, "/"), "none"
+		parts := strings.Split(name, "/")
+		limit := "none"
 		if parts[2] != "0" {
 			limit = parts[2] + " MiB"
 		}
@@ -76,6 +77,7 @@ func (r *Report) restartTable() table {
 
 // formatFailures formats the failed and total requests over all rounds.
 func (r *Report) formatFailures(name string) string {
-	failed, total := r.find(name, imdgoName, Failed).sum(), r.find(name, imdgoName, Requests).sum()
+	failed := r.find(name, imdgoName, Failed).sum()
+	total := r.find(name, imdgoName, Requests).sum()
 	return formatInt(failed) + " of " + formatInt(total)
 }

@@ -64,11 +64,14 @@ func (r *Report) drawPanel(w io.Writer, workload queryWorkload, x int, scale flo
 			if !ok {
 				continue
 			}
-			barClass, textClass := "peer", "text"
+			barClass := "peer"
+			textClass := "text"
 			if cache == imdgoName {
-				barClass, textClass = "ours", "ours strong"
+				barClass = "ours"
+				textClass = "ours strong"
 			}
-			y, length := top+10+i*barStep, max(1, int(count*scale+0.5))
+			y := top + 10 + i*barStep
+			length := max(1, int(count*scale+0.5))
 			label(w, x, y+14, textClass, cache)
 			fmt.Fprintf(w, `<rect class="%s" x="%d" y="%d" width="%d" height="%d" rx="2"/>`+"\n", barClass,
 				x+labelWidth, y, length, barHeight)

@@ -83,14 +83,17 @@ func (c *Clients) Run(ctx context.Context, rate int, keys uint64) Result {
 func (c *Clients) send(write bool, key string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	in, start := c.instances[rand.IntN(len(c.instances))], time.Now()
+	in := c.instances[rand.IntN(len(c.instances))]
+	start := time.Now()
 	in.inFlight.Go(func() {
 		err := in.request(write, key)
 		latency := time.Since(start)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if c.result.Latencies = append(c.result.Latencies, latency); err != nil {
-			if c.result.Failed++; c.result.FirstErr == nil {
+		c.result.Latencies = append(c.result.Latencies, latency)
+		if err != nil {
+			c.result.Failed++
+			if c.result.FirstErr == nil {
 				c.result.FirstErr = err
 			}
 		}

@@ -46,7 +46,8 @@ func (r *Run) startCluster(ctx context.Context, s system.System, topo topology) 
 	var err error
 	for range 3 { // another process may take a free port before the node binds it
 		var c *cluster
-		if c, err = r.tryCluster(ctx, s, topo); err == nil || ctx.Err() != nil {
+		c, err = r.tryCluster(ctx, s, topo)
+		if err == nil || ctx.Err() != nil {
 			return c, err
 		}
 		r.progress("  %s did not start, retrying: %v", s.Name, err)
@@ -62,7 +63,8 @@ func (r *Run) tryCluster(ctx context.Context, s system.System, topo topology) (c
 			err = errors.Join(fmt.Errorf("starting %s: %w", s.Name, err), c.stop())
 		}
 	}()
-	if c.dir, err = os.MkdirTemp(r.dir, s.Name+"-"); err != nil {
+	c.dir, err = os.MkdirTemp(r.dir, s.Name+"-")
+	if err != nil {
 		return c, err
 	}
 	addrs, err := process.FreePorts(c.size * s.Ports)

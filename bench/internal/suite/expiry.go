@@ -25,7 +25,8 @@ func (r *Run) expiry(ctx context.Context, c *cluster, round int) error {
 		if err != nil {
 			return err
 		}
-		name, label := CaseExpiry+"/"+where, c.system.Name
+		name := CaseExpiry + "/" + where
+		label := c.system.Name
 		add := func(name string, latencies []time.Duration) {
 			r.report.Add(name, label, report.P50, float64(quantile(latencies, 0.5)))
 			r.report.Add(name, label, report.P99, float64(quantile(latencies, 0.99)))

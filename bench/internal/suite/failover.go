@@ -40,7 +40,10 @@ var leaderFailures = []leaderFailure{
 // peerFailoverRounds limits the failover rounds of other systems, which take seconds to recover.
 const peerFailoverRounds = 5
 
-func (c *cluster) kill(_ context.Context, i int) error { c.process(i).Kill(); return nil }
+func (c *cluster) kill(_ context.Context, i int) error {
+	c.process(i).Kill()
+	return nil
+}
 
 func (c *cluster) pause(_ context.Context, i int) error { return c.process(i).Pause() }
 
@@ -68,9 +71,11 @@ func (c *cluster) closeNode(ctx context.Context, i int) error {
 func (r *Run) failover(l leaderFailure) func(context.Context, *cluster, int) error {
 	return func(ctx context.Context, c *cluster, round int) error {
 		const warmup = 500 * time.Millisecond
-		timeout, measure := 250*time.Millisecond, failoverTime
+		timeout := 250 * time.Millisecond
+		measure := failoverTime
 		if c.system.Partitioned {
-			timeout, measure = c.system.FailoverTimeout, longestWrite
+			timeout = c.system.FailoverTimeout
+			measure = longestWrite
 		}
 		leader, err := c.leader(ctx)
 		if err != nil {
@@ -88,7 +93,7 @@ func (r *Run) failover(l leaderFailure) func(context.Context, *cluster, int) err
 		writing, ctx := errgroup.WithContext(ctx)
 		var survivors []int
 		for i := range c.size {
-			if i == leader && l.callers == 1 || len(survivors) > 0 && l.callers == 1 {
+			if l.callers == 1 && (i == leader || len(survivors) > 0) {
 				continue
 			}
 			attempt := func() ([]node.Span, error) {

@@ -76,7 +76,8 @@ func (r *Run) memory(ctx context.Context, c *cluster, round int) error {
 		return err
 	}
 	storedEntries := float64(c.size) * float64(r.options.Entries)
-	heap, rss := float64(after.Heap-before.Heap)/storedEntries, float64(after.RSS-before.RSS)/storedEntries
+	heap := float64(after.Heap-before.Heap) / storedEntries
+	rss := float64(after.RSS-before.RSS) / storedEntries
 	r.report.Add(CaseMemory, c.system.Name, report.HeapBytes, heap)
 	r.report.Add(CaseMemory, c.system.Name, report.RSSBytes, rss)
 	r.progress("  %d  %-13s heap %.0f, resident %.0f bytes per entry and node", round+1, c.system.Name, heap, rss)

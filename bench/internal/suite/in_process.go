@@ -108,7 +108,8 @@ func (r *Run) capacity(ctx context.Context, _ int) error {
 		}
 		args := local.CapacityArgs{Kind: baseName(kind), Memory: capacityMemory}
 		c, err := process.Call[local.Capacity](ctx, p, local.OpCapacity, args)
-		if p.Kill(); err != nil {
+		p.Kill()
+		if err != nil {
 			return err
 		}
 		r.report.Add(caseCapacity, kind, report.Entries, float64(c.Entries))

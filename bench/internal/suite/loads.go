@@ -62,7 +62,7 @@ func (r *Run) loadStages() (stages []stage) {
 		}
 		supports := func(s system.System, _ int) bool {
 			_, unsupported := s.Unsupported[l.op]
-			return !unsupported && (s.Loads || l.op != system.OpMiss && l.op != system.OpInsert)
+			return !unsupported && (s.Loads || (l.op != system.OpMiss && l.op != system.OpInsert))
 		}
 		run := func(ctx context.Context, c *cluster, round int) error { return r.loadAll(ctx, c, cases, round) }
 		stages = append(stages, stage{string(l.op), l.title, r.options.Rounds,
@@ -162,7 +162,8 @@ func (r *Run) measure(ctx context.Context, c *cluster, nodeIndex int, name strin
 		return m, err
 	}
 	spec.For = r.options.Duration
-	if m.Result, err = c.load(ctx, nodeIndex, spec); err != nil {
+	m.Result, err = c.load(ctx, nodeIndex, spec)
+	if err != nil {
 		return m, err
 	}
 	after, err := c.usage(ctx, false)

@@ -34,7 +34,8 @@ var queryInstances = []int{3, 10}
 func (r *Run) queryStages() (stages []stage) {
 	for _, c := range queryCases {
 		for _, n := range queryInstances {
-			name, w := fmt.Sprintf("%s/%d", c.name, n), c.workload
+			name := fmt.Sprintf("%s/%d", c.name, n)
+			w := c.workload
 			w.Instances = n
 			if r.selected(name) {
 				stages = append(stages, stage{name, c.title, 1,
@@ -48,7 +49,8 @@ func (r *Run) queryStages() (stages []stage) {
 // countQueries runs w with each selected cache, in a process of its own.
 func (r *Run) countQueries(ctx context.Context, name string, w queries.Workload) error {
 	for _, kind := range r.options.Caches {
-		if w.Cache = baseName(kind); !slices.Contains(queries.Caches, w.Cache) {
+		w.Cache = baseName(kind)
+		if !slices.Contains(queries.Caches, w.Cache) {
 			continue
 		}
 		p, err := r.startChild(kind, 0, (*exec.Cmd).Start)
@@ -56,7 +58,8 @@ func (r *Run) countQueries(ctx context.Context, name string, w queries.Workload)
 			return err
 		}
 		count, err := process.Call[float64](ctx, p, queries.OpMeasure, w)
-		if p.Kill(); err != nil {
+		p.Kill()
+		if err != nil {
 			return err
 		}
 		r.report.Add(name, kind, report.Queries, count)

@@ -59,7 +59,8 @@ type Run struct {
 // recorded as a note; any other error aborts the run.
 func Do(ctx context.Context, o Options, into *report.Report) (err error) {
 	r := &Run{options: o, report: into, start: into.Start}
-	if r.dir, err = workDir(o.Dir); err != nil {
+	r.dir, err = workDir(o.Dir)
+	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(r.dir)) }()
@@ -108,7 +109,7 @@ type workload struct {
 func (r *Run) eachSystem(w workload) func(context.Context, int) error {
 	return func(ctx context.Context, round int) error {
 		for _, s := range rotated(r.options.Systems, round) {
-			if !w.supports(s, round) || s.Local && w.topology.size != 1 {
+			if !w.supports(s, round) || (s.Local && w.topology.size != 1) {
 				continue
 			}
 			err := r.withCluster(ctx, s, w.topology, func(c *cluster) error { return w.run(ctx, c, round) })
@@ -152,13 +153,15 @@ func baseName(label string) string { return strings.TrimSuffix(label, report.Bef
 
 // startChild starts a child process for a system or a cache.
 func (r *Run) startChild(label string, index int, start func(*exec.Cmd) error) (*process.Process, error) {
-	command, env := slices.Clone(r.options.Command), os.Environ()
+	command := slices.Clone(r.options.Command)
+	env := os.Environ()
 	if label != baseName(label) {
 		command[0] = r.options.Before
 	}
 	var echo io.Writer
 	if r.options.GCTrace {
-		env, echo = append(env, "GODEBUG=gctrace=1"), os.Stderr
+		env = append(env, "GODEBUG=gctrace=1")
+		echo = os.Stderr
 	}
 	return process.Start(fmt.Sprintf("%s-%d", label, index), command, env, echo, start)
 }

@@ -24,9 +24,11 @@ const farDelay = 250 * time.Microsecond
 func (r *Run) scaleWorkloads() (workloads []workload) {
 	for _, distance := range []string{"near", "far"} {
 		for _, n := range []int{3, 10, 30} {
-			name, s := fmt.Sprintf("scale/%s/%d", distance, n), topology{size: n, needsProcesses: true}
+			name := fmt.Sprintf("scale/%s/%d", distance, n)
+			s := topology{size: n, needsProcesses: true}
 			if distance == "far" {
-				s.needsHosts, s.delay = true, farDelay
+				s.needsHosts = true
+				s.delay = farDelay
 			}
 			workloads = append(workloads, workload{name: name, topology: s,
 				supports: func(s system.System, _ int) bool { return baseName(s.Name) == "imdgo" },
@@ -87,14 +89,22 @@ func (r *Run) scaleLoad(ctx context.Context, c *cluster, name string, leader int
 		return err
 	}
 	to[report.P50] = float64(result.Latency.P50)
-	if to[report.Lag], err = c.slowestLag(ctx, leader, "idle"); err != nil {
+	to[report.Lag], err = c.slowestLag(ctx, leader, "idle")
+	if err != nil {
 		return err
 	}
 	// Measure the lag under load. This also serves as the warm-up for the throughput measurement below.
-	spec.Callers, spec.For = 512, lagWrites*lagInterval
+	spec.Callers = 512
+	spec.For = lagWrites * lagInterval
 	var both errgroup.Group
-	both.Go(func() error { _, err := c.load(ctx, leader, spec); return err })
-	both.Go(func() (err error) { to[report.BusyLag], err = c.slowestLag(ctx, leader, "busy"); return err })
+	both.Go(func() error {
+		_, err := c.load(ctx, leader, spec)
+		return err
+	})
+	both.Go(func() (err error) {
+		to[report.BusyLag], err = c.slowestLag(ctx, leader, "busy")
+		return err
+	})
 	if err := both.Wait(); err != nil {
 		return err
 	}

@@ -24,7 +24,9 @@ func (r *Run) serviceWorkloads() (workloads []workload) {
 		for _, entries := range []uint64{fewEntries, r.options.Entries} {
 			name := fmt.Sprintf("service/%s/%d", abbreviate(entries), limit>>20)
 			workloads = append(workloads, workload{name: name, topology: topology{size: 1},
-				supports: func(s system.System, _ int) bool { return isImdgo(s, 0) || s.Local && entries > fewEntries },
+				supports: func(s system.System, _ int) bool {
+					return isImdgo(s, 0) || (s.Local && entries > fewEntries)
+				},
 				run: func(ctx context.Context, c *cluster, round int) error {
 					return r.service(ctx, c, name, entries, limit)
 				}})
@@ -46,14 +48,17 @@ func (r *Run) service(ctx context.Context, c *cluster, name string, entries uint
 	if err != nil {
 		return err
 	}
-	after, resident, start := before, int64(0), time.Now()
+	after := before
+	resident := int64(0)
+	start := time.Now()
 	requests, err := r.sendRequests(ctx, &clients, name, c, entries, func() (err error) {
 		const interval, progressEvery = 250 * time.Millisecond, 16
 		for i := 1; time.Since(start) < r.options.Serve && err == nil; i++ {
 			if err = sleep(ctx, min(interval, r.options.Serve)); err == nil {
 				after, err = c.usage(ctx, false)
 			}
-			if resident = max(resident, after.RSS); i%progressEvery == 0 {
+			resident = max(resident, after.RSS)
+			if i%progressEvery == 0 {
 				r.progress("     %-13s has served for %v", c.system.Name, time.Since(start).Round(time.Second))
 			}
 		}
@@ -62,7 +67,8 @@ func (r *Run) service(ctx context.Context, c *cluster, name string, entries uint
 	if err != nil {
 		return err
 	}
-	used, label := after.Sub(before), c.system.Name
+	used := after.Sub(before)
+	label := c.system.Name
 	r.report.Add(name, label, report.CPUPerOp, float64(used.CPU)/float64(requests))
 	r.report.Add(name, label, report.CollectorPerOp, float64(used.Collector)/float64(requests))
 	r.report.Add(name, label, report.Collections, float64(used.Collections))
@@ -88,7 +94,8 @@ func (r *Run) sendRequests(ctx context.Context, clients *service.Clients, name s
 	go func() { done <- clients.Run(sending, r.options.Rate, keys) }()
 	err := during()
 	stop()
-	result, label := <-done, c.system.Name
+	result := <-done
+	label := c.system.Name
 	if err != nil {
 		return 0, err
 	}
@@ -98,7 +105,8 @@ func (r *Run) sendRequests(ctx context.Context, clients *service.Clients, name s
 	if result.Failed > 0 {
 		r.note("%s, %s: %d requests failed; first error: %v", name, label, result.Failed, result.FirstErr)
 	}
-	p99, longest := float64(quantile(result.Latencies, 0.99)), float64(quantile(result.Latencies, 1))
+	p99 := float64(quantile(result.Latencies, 0.99))
+	longest := float64(quantile(result.Latencies, 1))
 	r.report.Add(name, label, report.Requests, float64(len(result.Latencies)))
 	r.report.Add(name, label, report.Failed, float64(result.Failed))
 	r.report.Add(name, label, report.P50, float64(quantile(result.Latencies, 0.5)))
@@ -124,7 +132,8 @@ func (r *Run) rollingRestart(ctx context.Context, c *cluster, _ int) error {
 	addrs := make([]string, c.size)
 	for i := range addrs {
 		var err error
-		if addrs[i], err = c.serve(ctx, &clients, node.ServeArgs{Node: i}); err != nil {
+		addrs[i], err = c.serve(ctx, &clients, node.ServeArgs{Node: i})
+		if err != nil {
 			return err
 		}
 	}

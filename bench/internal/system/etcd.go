@@ -34,9 +34,12 @@ func openEtcd(p NodeConfig) (Node, error) {
 	cfg.LogLevel = "panic"
 	cfg.LogOutputs = []string{"stderr"}
 	cfg.QuotaBackendBytes = 16 << 30
-	peer, client := url.URL{Scheme: "http", Host: p.OwnAddrs()[0]}, url.URL{Scheme: "http", Host: p.OwnAddrs()[1]}
-	cfg.ListenPeerUrls, cfg.AdvertisePeerUrls = []url.URL{peer}, []url.URL{peer}
-	cfg.ListenClientUrls, cfg.AdvertiseClientUrls = []url.URL{client}, []url.URL{client}
+	peer := url.URL{Scheme: "http", Host: p.OwnAddrs()[0]}
+	client := url.URL{Scheme: "http", Host: p.OwnAddrs()[1]}
+	cfg.ListenPeerUrls = []url.URL{peer}
+	cfg.AdvertisePeerUrls = []url.URL{peer}
+	cfg.ListenClientUrls = []url.URL{client}
+	cfg.AdvertiseClientUrls = []url.URL{client}
 	var members []string
 	for i, addrs := range p.Addrs {
 		members = append(members, fmt.Sprintf("%s=http://%s", etcdName(i), addrs[0]))

@@ -105,7 +105,9 @@ func (n *natsNode) connect() error {
 		if err != nil {
 			return errors.Join(err, c.Drain())
 		}
-		n.conns, n.js, n.kv = append(n.conns, c), append(n.js, js), append(n.kv, nil)
+		n.conns = append(n.conns, c)
+		n.js = append(n.js, js)
+		n.kv = append(n.kv, nil)
 	}
 	return nil
 }

@@ -35,21 +35,26 @@ type olricNode struct {
 func openOlric(p NodeConfig) (Node, error) {
 	c := config.New("local")
 	var err error
-	if c.BindAddr, c.BindPort, err = splitPort(p.OwnAddrs()[0]); err != nil {
+	c.BindAddr, c.BindPort, err = splitPort(p.OwnAddrs()[0])
+	if err != nil {
 		return nil, err
 	}
 	m := c.MemberlistConfig
-	if m.BindAddr, m.BindPort, err = splitPort(p.OwnAddrs()[1]); err != nil {
+	m.BindAddr, m.BindPort, err = splitPort(p.OwnAddrs()[1])
+	if err != nil {
 		return nil, err
 	}
-	m.AdvertiseAddr, m.AdvertisePort = m.BindAddr, m.BindPort
+	m.AdvertiseAddr = m.BindAddr
+	m.AdvertisePort = m.BindPort
 	for _, addrs := range p.Addrs {
 		if addrs[1] != p.OwnAddrs()[1] {
 			c.Peers = append(c.Peers, addrs[1])
 		}
 	}
-	c.ReplicaCount, c.ReplicationMode = 2, config.SyncReplicationMode
-	c.LogLevel, c.LogOutput = config.LogLevelError, io.Discard
+	c.ReplicaCount = 2
+	c.ReplicationMode = config.SyncReplicationMode
+	c.LogLevel = config.LogLevelError
+	c.LogOutput = io.Discard
 	started := make(chan struct{})
 	c.Started = func() { close(started) }
 	db, err := olric.New(c)

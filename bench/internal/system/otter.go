@@ -50,4 +50,7 @@ func (n *otterNode) Get(_ context.Context, _ int, key string) ([]byte, error) {
 
 func (n *otterNode) Read(context.Context, int, string) ([]byte, error) { return nil, ErrUnsupported }
 
-func (n *otterNode) Close() error { n.cache.StopAllGoroutines(); return nil }
+func (n *otterNode) Close() error {
+	n.cache.StopAllGoroutines()
+	return nil
+}

@@ -48,7 +48,8 @@ func openRedisPipelined(p NodeConfig) (Node, error) {
 		return nil, err
 	}
 	n := started.(*redisNode)
-	if n.reads, err = n.own.AutoPipeline(); err == nil { // Close of a client also closes its pipeline
+	n.reads, err = n.own.AutoPipeline()
+	if err == nil { // Close of a client also closes its pipeline
 		n.writes, err = n.primary.AutoPipeline()
 	}
 	if err != nil {
@@ -99,7 +100,8 @@ func startRedis(p NodeConfig, wait bool, extraArgs ...string) (Node, error) {
 		isLeader:       p.Index == 0,
 		clusterSize:    len(p.Addrs),
 	}
-	n.cmd.Stdout, n.cmd.Stderr = &n.output, &n.output
+	n.cmd.Stdout = &n.output
+	n.cmd.Stderr = &n.output
 	if err := n.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("starting %s: %w", redisServer, err)
 	}
@@ -107,8 +109,10 @@ func startRedis(p NodeConfig, wait bool, extraArgs ...string) (Node, error) {
 		_ = n.cmd.Wait() // the exit status does not matter
 		close(n.exited)
 	}()
-	n.own, n.primary = redisClient(p.OwnAddrs()[0]), redisClient(p.Addrs[0][0])
-	n.reads, n.writes = n.own, n.primary
+	n.own = redisClient(p.OwnAddrs()[0])
+	n.primary = redisClient(p.Addrs[0][0])
+	n.reads = n.own
+	n.writes = n.primary
 	return n, nil
 }
 

@@ -61,8 +61,10 @@ func openRedisCluster(p NodeConfig) (Node, error) {
 // Ready assigns hash slots to this node's primary, joins both servers to the cluster, makes the replica follow
 // the next node's primary, and waits until the cluster is complete.
 func (n *clusterNode) Ready(ctx context.Context) error {
-	size, own := len(n.config.Addrs), n.primary.own
-	first, last := n.config.Index*clusterSlots/size, (n.config.Index+1)*clusterSlots/size-1
+	size := len(n.config.Addrs)
+	own := n.primary.own
+	first := n.config.Index * clusterSlots / size
+	last := (n.config.Index+1)*clusterSlots/size - 1
 	var assigned, follows bool
 	return retry(ctx, func(ctx context.Context) (err error) {
 		if !assigned {

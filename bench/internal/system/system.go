@@ -116,7 +116,7 @@ func Find(name string) (System, bool) {
 func Names(all bool) string {
 	var names []string
 	for _, s := range All {
-		if all || !s.Partitioned && !s.Extra {
+		if all || (!s.Partitioned && !s.Extra) {
 			names = append(names, s.Name)
 		}
 	}
