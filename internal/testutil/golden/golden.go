@@ -42,7 +42,8 @@ func File(t *testing.T, name string, write func() []byte) []byte {
 	if !*record {
 		t.Fatalf("the golden file %s is missing: restore it, or record a new one with -record-golden", name)
 	}
-	b, dir := write(), filepath.Join("testdata", unreleased)
+	b := write()
+	dir := filepath.Join("testdata", unreleased)
 	if err := errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(filepath.Join(dir, name), b, 0o644)); err != nil {
 		t.Fatal(err)
 	}
@@ -160,7 +161,8 @@ func readAll(t testing.TB, dir string) map[string][]byte {
 		if _, ok := files[name]; ok {
 			t.Fatalf("%s has the name of another release's golden file", path)
 		}
-		if files[name], err = os.ReadFile(path); err != nil {
+		files[name], err = os.ReadFile(path)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -204,7 +206,8 @@ func fill(v reflect.Value) {
 		v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		fill(v.Index(0))
 	case v.Kind() == reflect.Map:
-		key, element := reflect.New(v.Type().Key()).Elem(), reflect.New(v.Type().Elem()).Elem()
+		key := reflect.New(v.Type().Key()).Elem()
+		element := reflect.New(v.Type().Elem()).Elem()
 		fill(key)
 		fill(element)
 		v.Set(reflect.MakeMap(v.Type()))

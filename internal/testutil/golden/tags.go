@@ -41,7 +41,7 @@ func checkFields(t reflect.Type, keys map[string]bool) (err error) {
 		f := t.Field(i)
 		key, _, _ := strings.Cut(f.Tag.Get("msgpack"), ",")
 		switch {
-		case key == "-" || !f.IsExported() && !f.Anonymous:
+		case key == "-" || (!f.IsExported() && !f.Anonymous):
 		case f.Anonymous && key == "" && f.Type.Kind() == reflect.Struct:
 			err = errors.Join(err, cmp.Or(checkTags(f.Type), checkFields(f.Type, keys)))
 		case f.Anonymous:

@@ -46,7 +46,8 @@ func Wrap(document string) string {
 			fenced = !fenced
 		}
 		isIndentedCode := paragraph == nil && indent >= listIndent+codeIndent
-		if fenced || isFence || isIndentedCode || text == "" || verbatim.MatchString(text) {
+		isCode := fenced || isFence || isIndentedCode
+		if isCode || text == "" || verbatim.MatchString(text) {
 			flush()
 			out = append(out, line)
 			continue

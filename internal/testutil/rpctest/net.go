@@ -62,7 +62,8 @@ func (n *Net) Add(t testing.TB, addr string) *Node {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.nodes == nil {
-		n.nodes, n.down = make(map[string]*Node), make(map[string]bool)
+		n.nodes = make(map[string]*Node)
+		n.down = make(map[string]bool)
 	}
 	n.nodes[addr] = node
 	return node

@@ -32,14 +32,21 @@ func openDevice(addr netip.Addr) (*os.File, error) {
 		return err
 	}
 	flags := func(f uint16) func(*unix.Ifreq) error {
-		return func(r *unix.Ifreq) error { r.SetUint16(f); return nil }
+		return func(r *unix.Ifreq) error {
+			r.SetUint16(f)
+			return nil
+		}
 	}
-	ip4, mask := addr.As4(), []byte{255, 255, 255, 0}
+	ip4 := addr.As4()
+	mask := []byte{255, 255, 255, 0}
 	const name = "imdgo0"
 	err = errors.Join(set(fd, name, unix.TUNSETIFF, flags(unix.IFF_TUN|unix.IFF_NO_PI)),
 		set(socket, name, unix.SIOCSIFADDR, func(r *unix.Ifreq) error { return r.SetInet4Addr(ip4[:]) }),
 		set(socket, name, unix.SIOCSIFNETMASK, func(r *unix.Ifreq) error { return r.SetInet4Addr(mask) }),
-		set(socket, name, unix.SIOCSIFMTU, func(r *unix.Ifreq) error { r.SetUint32(mtu); return nil }),
+		set(socket, name, unix.SIOCSIFMTU, func(r *unix.Ifreq) error {
+			r.SetUint32(mtu)
+			return nil
+		}),
 		set(socket, name, unix.SIOCSIFFLAGS, flags(unix.IFF_UP|unix.IFF_RUNNING)),
 		set(socket, "lo", unix.SIOCSIFFLAGS, flags(unix.IFF_UP|unix.IFF_RUNNING)))
 	return os.NewFile(uintptr(fd), "tun"), err

@@ -84,10 +84,13 @@ func (n *Network) attach(addr netip.Addr) (*port, error) {
 		return p, nil
 	}
 	if n.ports == nil {
-		n.ports, n.shortDelays, n.closed = map[netip.Addr]*port{}, make(chan delayedPacket, 4096), make(chan struct{})
+		n.ports = map[netip.Addr]*port{}
+		n.shortDelays = make(chan delayedPacket, 4096)
+		n.closed = make(chan struct{})
 		go n.deliver()
 	}
-	p, opened := &port{run: make(chan func())}, make(chan error)
+	p := &port{run: make(chan func())}
+	opened := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the thread exits with this goroutine
 		device, err := openDevice(addr)
@@ -124,13 +127,15 @@ func (n *Network) forward(from netip.Addr, p *port) {
 
 func (n *Network) route(from, to netip.Addr, packet []byte) {
 	n.mu.Lock()
-	target, sender := n.ports[to], n.ports[from]
+	target := n.ports[to]
+	sender := n.ports[from]
 	c := Condition{}
 	if known := n.links[link{from, to}]; known != nil {
 		c = *known
 	}
 	n.mu.Unlock()
-	if target == nil || c.Cut || c.Loss > 0 && rand.Float64() < c.Loss {
+	lost := c.Loss > 0 && rand.Float64() < c.Loss
+	if target == nil || c.Cut || lost {
 		return
 	}
 	if time.Now().Before(c.ResetUntil) {
@@ -218,7 +223,8 @@ func forgeResets(packet []byte) (toTarget, toSender []byte, ok bool) {
 		binary.BigEndian.PutUint16(b[36:], checksum(tcp+20, b[12:]))
 		return b
 	}
-	source, target := packet[12:16], packet[16:20]
+	source := packet[12:16]
+	target := packet[16:20]
 	return build(source, target, segment[:4], segment[4:8]),
 		build(target, source, []byte{segment[2], segment[3], segment[0], segment[1]}, segment[8:12]), true
 }

@@ -54,11 +54,17 @@ func Start(t testing.TB, h http.Handler) (url, moved string) {
 	socket, err := listener.(*net.TCPListener).File()
 	check(err)
 	defer socket.Close()
-	dir, addr := t.TempDir(), listener.Addr().String()
+	dir := t.TempDir()
+	addr := listener.Addr().String()
 	check(os.WriteFile(filepath.Join(dir, "conf"), fmt.Appendf(nil, config, addr, backend.URL), 0o600))
 	cmd := exec.Command(program, "-p", dir, "-c", "conf", "-g", "error_log stderr;")
-	cmd.Env, cmd.ExtraFiles, cmd.Stderr = []string{"NGINX=3;"}, []*os.File{socket}, t.Output()
+	cmd.Env = []string{"NGINX=3;"}
+	cmd.ExtraFiles = []*os.File{socket}
+	cmd.Stderr = t.Output()
 	check(cmd.Start())
-	t.Cleanup(func() { _, _ = cmd.Process.Signal(os.Interrupt), cmd.Wait() })
+	t.Cleanup(func() {
+		_ = cmd.Process.Signal(os.Interrupt)
+		_ = cmd.Wait()
+	})
 	return "http://" + addr + "/ops/imdgo", "http://" + addr + "/moved"
 }

@@ -33,7 +33,8 @@ func Run(t *testing.T, setup func(*testing.T) func(verb string, args []string) (
 			var got string
 			synctest.Test(t, func(t *testing.T) { got = play(string(want), setup(t)) })
 			if *rewrite {
-				want, err = []byte(got), os.WriteFile(path, []byte(got), 0o644)
+				want = []byte(got)
+				err = os.WriteFile(path, []byte(got), 0o644)
 			}
 			if err != nil || got != string(want) {
 				t.Errorf("the effects differ from those in %s (error: %v):\n%s", path, err, got)
@@ -49,7 +50,8 @@ func play(text string, do func(string, []string) []string) string {
 		if !strings.HasPrefix(line, indent) {
 			b.WriteString(line)
 		}
-		if words := strings.Fields(line); strings.HasPrefix(line, "> ") {
+		if strings.HasPrefix(line, "> ") {
+			words := strings.Fields(line)
 			for _, effect := range do(words[1], words[2:]) {
 				b.WriteString(indent + effect + "\n")
 			}

@@ -187,7 +187,8 @@ so they do not show how quickly a random search would succeed.
 
 // summary returns the generated part of evidencePage.
 func (e evidence) summary() string {
-	found, commits := 0, map[string]bool{}
+	found := 0
+	commits := map[string]bool{}
 	for _, h := range e.Bugs {
 		commits[h.Commit] = true
 		if h.Found != "" {
@@ -296,7 +297,8 @@ detected it before, so that row's time does not show how hard the bug is to find
 			fmt.Fprintf(&b, "| `%s` | %s | | not searched yet | |\n", planted.Name, planted.Text)
 			continue
 		}
-		h, runs := e.Bugs[i], ""
+		h := e.Bugs[i]
+		runs := ""
 		if h.Runs > 0 {
 			runs = thousands(h.Runs)
 		}

@@ -62,7 +62,8 @@ func shrinkHistory(ctx context.Context, program string, o options, v failedRun) 
 			shorter := false
 			runWorker(ctx, program, o, v.Seed, 1, func(r report) {
 				if r.Violation != nil && strings.HasPrefix(r.Violation.Text, kind) {
-					v, shorter = failedRun{o.reproCommand(v.Seed), r}, true
+					v = failedRun{o.reproCommand(v.Seed), r}
+					shorter = true
 				}
 			})
 			if !shorter {

@@ -32,9 +32,12 @@ func hunt(ctx context.Context, o options) error {
 	}
 	for i, b := range bugs.All {
 		old := slices.IndexFunc(e.Bugs, func(h bugResult) bool { return h.Bug == b.Name })
-		done := o.record && old >= 0 && e.Bugs[old].Commit == commit &&
-			(e.Bugs[old].Found != "" || e.Bugs[old].Seconds >= maxHunt.Seconds())
-		if o.bug != "" && !slices.Contains(strings.Split(o.bug, ","), b.Name) || o.bug == "" && done {
+		recorded := o.record && old >= 0 && e.Bugs[old].Commit == commit
+		skip := recorded && (e.Bugs[old].Found != "" || e.Bugs[old].Seconds >= maxHunt.Seconds())
+		if o.bug != "" {
+			skip = !slices.Contains(strings.Split(o.bug, ","), b.Name)
+		}
+		if skip {
 			continue
 		}
 		program, err := build(ctx, o, b.Name)
@@ -55,7 +58,8 @@ func hunt(ctx context.Context, o options) error {
 		if !o.record {
 			continue
 		}
-		if e, err = readEvidence(); err != nil { // another search may have written to the file
+		e, err = readEvidence()
+		if err != nil { // another search may have written to the file
 			return err
 		}
 		e.Bugs = append(slices.DeleteFunc(e.Bugs, func(h bugResult) bool { return h.Bug == b.Name }), h)
@@ -70,21 +74,26 @@ func hunt(ctx context.Context, o options) error {
 // the bug, and correct is the harness built without it.
 func huntOne(ctx context.Context, program, correct string, b bugs.Bug, o options) bugResult {
 	o.place = b.Place
-	o.bug, o.workloads, o.faults = b.Name, cmp.Or(b.Workloads, o.workloads), cmp.Or(b.Faults, o.faults)
+	o.bug = b.Name
+	o.workloads = cmp.Or(b.Workloads, o.workloads)
+	o.faults = cmp.Or(b.Faults, o.faults)
 	o.seed = max(o.seed, 1)
 	limit, cancel := context.WithTimeout(ctx, min(maxHunt, o.duration))
 	defer cancel()
 	h := bugResult{Bug: b.Name, Place: b.Place, From: o.seed}
 	for start := time.Now(); limit.Err() == nil; {
 		t := search(limit, program, o, 1, func(*totals) {})
-		h.Seconds, h.Runs = time.Since(start).Seconds(), h.Runs+t.Runs
+		h.Seconds = time.Since(start).Seconds()
+		h.Runs += t.Runs
 		if len(t.Violations) == 0 {
 			break
 		}
-		v, falseAlarm := t.Violations[0], false
+		v := t.Violations[0]
+		falseAlarm := false
 		runWorker(ctx, correct, singleRun(o, v.Seed), v.Seed, 1, func(r report) { falseAlarm = r.Violation != nil })
 		if !falseAlarm {
-			h.Found, h.Seed = v.Violation.Text, v.Seed
+			h.Found = v.Violation.Text
+			h.Seed = v.Seed
 			break
 		}
 		fmt.Printf("seed %d also fails without the bug: %s\n", v.Seed, v.Violation.Text)
@@ -95,6 +104,7 @@ func huntOne(ctx context.Context, program, correct string, b bugs.Bug, o options
 
 // singleRun returns the options for running only one seed.
 func singleRun(o options, seed uint64) options {
-	o.seed, o.count = seed, 1
+	o.seed = seed
+	o.count = 1
 	return o
 }

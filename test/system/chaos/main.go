@@ -178,11 +178,13 @@ func run(ctx context.Context, args []string) error {
 	case o.worker:
 		simulate(o)
 	}
-	if o.binDir, err = os.MkdirTemp("", "imdgo-chaos-"); err != nil {
+	o.binDir, err = os.MkdirTemp("", "imdgo-chaos-")
+	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(o.binDir)
-	if o.scratchDir, err = os.MkdirTemp(fastDir(), "imdgo-chaos-"); err != nil {
+	o.scratchDir, err = os.MkdirTemp(fastDir(), "imdgo-chaos-")
+	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(o.scratchDir)
@@ -198,7 +200,8 @@ func searchAndReport(ctx context.Context, o options) error {
 	var err error
 	if o.record {
 		var next uint64
-		if commit, err = productCommit(ctx); err == nil {
+		commit, err = productCommit(ctx)
+		if err == nil {
 			next, err = nextUnusedSeed(o.place)
 		}
 		if err != nil {
@@ -216,7 +219,9 @@ func searchAndReport(ctx context.Context, o options) error {
 	if o.count == 0 {
 		time.AfterFunc(o.duration, cancel)
 	}
-	start, shown, violations := time.Now(), time.Now(), 0
+	start := time.Now()
+	shown := time.Now()
+	violations := 0
 	t := search(limit, program, o, 5, func(t *totals) {
 		for ; violations < len(t.Violations); violations++ {
 			v := t.Violations[violations]
@@ -248,7 +253,8 @@ func searchAndReport(ctx context.Context, o options) error {
 	}
 	for _, v := range t.Violations {
 		if o.place == history && len(o.events) == 0 {
-			if v = shrinkHistory(ctx, program, o, v); len(v.Events) > 0 {
+			v = shrinkHistory(ctx, program, o, v)
+			if len(v.Events) > 0 {
 				fmt.Printf("\nseed %d reduced to the necessary events: %s\n%s\nto reproduce: %s\n\n", v.Seed,
 					v.Violation.Text, strings.Join(v.Violation.Calls, "\n"), v.Command)
 			}

@@ -63,8 +63,10 @@ func needsFastLinks(name string) bool {
 // chooseWorkloads picks up to four workloads. The restarts workload always runs alone, because it loses all entries.
 func (p *plan) chooseWorkloads(r *rand.Rand, workloads []string) {
 	others := slices.DeleteFunc(slices.Clone(workloads), func(name string) bool { return name == workload.Restarts })
-	if p.DataLoss = len(others) == 0 || len(others) < len(workloads) && !p.Durable && r.IntN(10) == 0; p.DataLoss {
-		p.Durable, p.Workloads = false, []string{workload.Restarts}
+	p.DataLoss = len(others) == 0 || (len(others) < len(workloads) && !p.Durable && r.IntN(10) == 0)
+	if p.DataLoss {
+		p.Durable = false
+		p.Workloads = []string{workload.Restarts}
 		return
 	}
 	slices.Sort(others)
@@ -121,7 +123,8 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 	}
 	all = append(all, run.Add(workload.Convergence()))
 	r.Seed = p.Seed
-	if r.Violation = awaitReady(c); r.Violation != nil {
+	r.Violation = awaitReady(c)
+	if r.Violation != nil {
 		return r, nil
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -135,9 +138,12 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 		injector.Only(p.FaultFilter)
 	}
 	r.Faults = injector.Run(injecting)
-	r.Log, run.DataLosses, run.Outages = injector.Log(), injector.DataLosses(), injector.Outages()
+	r.Log = injector.Log()
+	run.DataLosses = injector.DataLosses()
+	run.Outages = injector.Outages()
 	stop()
-	if r.Violation = awaitReady(c); r.Violation == nil && injector.Failure() != "" {
+	r.Violation = awaitReady(c)
+	if r.Violation == nil && injector.Failure() != "" {
 		r.Violation = &workload.Violation{Text: injector.Failure()}
 	}
 	cancel()
@@ -147,10 +153,12 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 			w.RunFinish(context.Background())
 		}
 	}
-	r.Calls, r.Trace = run.Calls(), run.Trace()
+	r.Calls = run.Calls()
+	r.Trace = run.Trace()
 	return r, func(r *report) {
 		for i, w := range all {
-			if r.Violation = w.Verify(); r.Violation != nil {
+			r.Violation = w.Verify()
+			if r.Violation != nil {
 				if i < len(p.Workloads) {
 					r.Violation.Text = p.Workloads[i] + ": " + r.Violation.Text
 				}

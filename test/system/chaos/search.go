@@ -192,11 +192,13 @@ func runWorker(ctx context.Context, program string, o options, seed, step uint64
 		}
 		stuck.Reset(runTimeout[o.place])
 		seed = r.Seed
-		if running = r.Faults == nil && r.Violation == nil; !running {
+		running = r.Faults == nil && r.Violation == nil
+		if !running {
 			onReport(r)
 		}
 	}
-	if err := cmd.Wait(); ctx.Err() == nil && running {
+	err = cmd.Wait()
+	if ctx.Err() == nil && running {
 		onReport(report{
 			Seed: seed,
 			Violation: &workload.Violation{

@@ -61,7 +61,8 @@ func simulateOnce(t *testing.T, p plan) (r report) {
 	}
 	if p.Durable {
 		var err error
-		if cfg.Dir, err = os.MkdirTemp("", "imdgo-chaos-"); err != nil {
+		cfg.Dir, err = os.MkdirTemp("", "imdgo-chaos-")
+		if err != nil {
 			t.Fatal(err)
 		}
 		defer os.RemoveAll(cfg.Dir)

@@ -51,7 +51,8 @@ func parse(list string) (all []Bug) {
 		case "bug":
 			head, text, _ := strings.Cut(rest, ": ")
 			name, place, _ := strings.Cut(head, " ")
-			all, p = append(all, Bug{Name: name, Place: place, Text: text}), nil
+			all = append(all, Bug{Name: name, Place: place, Text: text})
+			p = nil
 		case "with":
 			b := &all[len(all)-1]
 			b.Workloads, b.Faults, _ = strings.Cut(rest, ": ")
@@ -104,7 +105,8 @@ func (b Bug) plant(root string) (map[string]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		original, count := strings.Join(p.original, "\n"), 0
+		original := strings.Join(p.original, "\n")
+		count := 0
 		for _, path := range paths {
 			source, ok := changed[path]
 			if !ok && !strings.HasSuffix(path, "_test.go") {

@@ -205,9 +205,11 @@ func (c *Caller) Do(req *Call) (res Result) {
 	case errors.Is(err, imdgo.ErrNotFound):
 		res.Outcome = Absent
 	case errors.Is(err, imdgo.ErrUnknownOutcome):
-		res.Outcome, res.Error = Unknown, err.Error()
+		res.Outcome = Unknown
+		res.Error = err.Error()
 	default:
-		res.Outcome, res.Error = Rejected, err.Error()
+		res.Outcome = Rejected
+		res.Error = err.Error()
 	}
 	return res
 }
@@ -294,7 +296,8 @@ func read(ctx context.Context, m anyMap, req *Call, res *Result) error {
 	}
 	if req.Kind == Read {
 		e, err := m.GetEntry(ctx, req.Keys[0], opts...)
-		res.Value, res.Version = e.Value.N, uint64(e.Version)
+		res.Value = e.Value.N
+		res.Version = uint64(e.Version)
 		return err
 	}
 	if req.Map != Evictable { // no checker needs these values
@@ -314,7 +317,9 @@ func read(ctx context.Context, m anyMap, req *Call, res *Result) error {
 
 func (c *Caller) inspect() Node {
 	index, hash := c.cache.StateHash()
-	s, lost, placement := c.cache.Stats(), 0, []byte(nil)
+	s := c.cache.Stats()
+	lost := 0
+	var placement []byte
 	for _, p := range c.cache.Cluster().Partitions() {
 		lost += p.Lost
 		placement = fmt.Append(placement, p.Leader, p.Replicas)

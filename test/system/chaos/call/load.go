@@ -58,7 +58,10 @@ func (d *database) takeQueries(name string) []Query {
 // load calls GetOrLoad or GetOrLoadMany.
 func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) error {
 	var loaded atomic.Bool // the function may run after the call has returned
-	defer func() { res.Loaded, res.Queries = loaded.Load(), c.database.takeQueries(req.Map) }()
+	defer func() {
+		res.Loaded = loaded.Load()
+		res.Queries = c.database.takeQueries(req.Map)
+	}()
 	if req.Kind == Load {
 		v, err := m.GetOrLoad(ctx, req.Keys[0], func(ctx context.Context, key string) (Value, error) {
 			loaded.Store(true)

@@ -34,7 +34,8 @@ func (c *Caller) update(ctx context.Context, req *Call, res *Result) error {
 			recent := old.UpdateIDs[:min(len(old.UpdateIDs), maxUpdateIDs-1)]
 			return tally{old.Sum + 1, append([]int64{req.Value}, recent...)}
 		})
-		res.Value, res.UpdateIDs = t.Sum, t.UpdateIDs
+		res.Value = t.Sum
+		res.UpdateIDs = t.UpdateIDs
 		return err
 	}
 	m, err := open[int64, updater[int64]](c, req.Map)
@@ -54,7 +55,8 @@ func (c *Caller) update(ctx context.Context, req *Call, res *Result) error {
 func change[V any](ctx context.Context, m updater[V], req *Call, next func(V) V) (V, error) {
 	var seen V
 	v, err := m.Update(ctx, req.Keys[0], func(old V, _ bool) (V, error) {
-		if seen = old; req.Abort {
+		seen = old
+		if req.Abort {
 			return old, errAborted
 		}
 		return next(old), nil

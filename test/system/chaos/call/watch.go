@@ -52,7 +52,8 @@ func (c *Caller) watch(m *imdgo.Map[string, Value], req *Call, res *Result) erro
 	time.Sleep(req.Delay)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	res.Batches, res.Values = slices.Clone(w.batches[min(int(req.OldVersion), len(w.batches)):]), maps.Clone(w.mirror)
+	res.Batches = slices.Clone(w.batches[min(int(req.OldVersion), len(w.batches)):])
+	res.Values = maps.Clone(w.mirror)
 	return w.err
 }
 
@@ -80,14 +81,17 @@ func (w *watcher) run(m *imdgo.Map[string, Value], keys []string) {
 func (w *watcher) add(batch Batch, err error) (stall chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.err = err; err != nil {
+	w.err = err
+	if err != nil {
 		return nil
 	}
-	if w.batches = append(w.batches, batch); len(batch.Changes) == 0 {
+	w.batches = append(w.batches, batch)
+	if len(batch.Changes) == 0 {
 		w.mirror = maps.Clone(batch.Values)
 	}
 	for _, c := range batch.Changes {
-		if delete(w.mirror, c.Key); c.Kind == imdgo.EntrySet {
+		delete(w.mirror, c.Key)
+		if c.Kind == imdgo.EntrySet {
 			w.mirror[c.Key] = c.Value
 		}
 	}

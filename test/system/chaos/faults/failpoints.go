@@ -111,7 +111,8 @@ func (in *Injector) fireFailpoint() (func(), bool) {
 	fp.Duration = time.Duration(in.rand.ExpFloat64() * float64(in.meanDuration))
 	isolate := fp.Action == Halt && in.cluster.Can(Network) && in.rand.IntN(2) == 0
 	if fp.Action == Die {
-		if fp.Node = in.anyNode(); in.down[fp.Node] || !in.tryMarkRecovering(fp.Node) {
+		fp.Node = in.anyNode()
+		if in.down[fp.Node] || !in.tryMarkRecovering(fp.Node) {
 			return nil, false
 		}
 	}

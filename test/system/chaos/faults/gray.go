@@ -123,7 +123,10 @@ func repeat(f func()) (repair func()) {
 			f()
 		}
 	})
-	return func() { cancel(); running.Wait() }
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 // isHealthy reports whether each partition could tolerate the loss of a replica, and all nodes respond
@@ -159,7 +162,8 @@ func (in *Injector) longestOutage(nodes []string, length time.Duration) outage {
 			for round := i; time.Now().Before(deadline); round++ {
 				req := call.Call{Kind: call.Set, Map: call.Partitioned, Keys: []string{fmt.Sprint("probe ", i)}}
 				if round/len(nodes)%2 == 1 {
-					req.Kind, req.Linearizable = call.Read, true
+					req.Kind = call.Read
+					req.Linearizable = true
 				}
 				if o := in.probe(nodes[round%len(nodes)], req, &clock, deadline); o.length > all[i].length {
 					all[i] = o
@@ -174,11 +178,13 @@ func (in *Injector) longestOutage(nodes []string, length time.Duration) outage {
 
 // probe retries a call until it succeeds or the deadline passes.
 func (in *Injector) probe(node string, req call.Call, clock *responsiveClock, deadline time.Time) outage {
-	o, start := outage{node: node, reason: req.Kind.String() + " was slow"}, clock.now()
+	o := outage{node: node, reason: req.Kind.String() + " was slow"}
+	start := clock.now()
 	for ; time.Now().Before(deadline); time.Sleep(probeInterval) {
 		req.Timeout = time.Until(deadline)
 		a, running := in.cluster.Do(node, &req)
-		if o.length = clock.now() - start; running && a.Outcome <= call.Absent {
+		o.length = clock.now() - start
+		if running && a.Outcome <= call.Absent {
 			break
 		}
 		o.reason = a.Error

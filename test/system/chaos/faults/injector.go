@@ -69,7 +69,8 @@ func New(c Cluster, r *rand.Rand, meanDuration time.Duration, extra Capability) 
 		}
 	}
 	r.Shuffle(len(available), func(i, j int) { available[i], available[j] = available[j], available[i] })
-	in.available, in.faults = available, available[:1+r.IntN(len(available))]
+	in.available = available
+	in.faults = available[:1+r.IntN(len(available))]
 	return in
 }
 

@@ -49,7 +49,10 @@ var all = []fault{
 		fraction := in.rand.Float64() / 3
 		in.cluster.Lose(a, b, fraction)
 		in.cluster.Lose(b, a, fraction)
-		return func() { in.cluster.Lose(a, b, 0); in.cluster.Lose(b, a, 0) }, true
+		return func() {
+			in.cluster.Lose(a, b, 0)
+			in.cluster.Lose(b, a, 0)
+		}, true
 	}},
 	{"connections reset", Network, func(in *Injector) (func(), bool) {
 		in.cluster.Reset(in.pair())
@@ -177,7 +180,8 @@ var all = []fault{
 	{"read halted until its node installs a snapshot", Network, (*Injector).haltReadUntilSnapshot},
 	{"operations sent twice", Network, func(in *Injector) (func(), bool) {
 		// On a slow network, the duplicate often arrives after the original has been applied.
-		n, d := in.anyNode(), time.Duration(in.rand.Int64N(int64(MaxDelay/2)))
+		n := in.anyNode()
+		d := time.Duration(in.rand.Int64N(int64(MaxDelay / 2)))
 		repair := in.delay(n, d)
 		in.cluster.SetFailpoint(Failpoint{Point: "operations sent", Node: n, Action: Repeat, Always: true})
 		return func() {

@@ -69,8 +69,10 @@ func (p *planner) scaleDown(s *service) bool {
 	}
 	all := slices.Clone(s.seeds)
 	p.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	kept, deleted := all[:target:target], all[target:]
-	s.seeds, p.deploySteps = kept, nil // a deployment would start the deleted pods again
+	kept := all[:target:target]
+	deleted := all[target:]
+	s.seeds = kept
+	p.deploySteps = nil // a deployment would start the deleted pods again
 	for _, n := range deleted {
 		n.up = false
 	}

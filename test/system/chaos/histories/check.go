@@ -56,7 +56,9 @@ func (s *service) Do(name string, req *call.Call) (result call.Result, ok bool) 
 	i := slices.IndexFunc(s.nodes, func(n *node) bool { return n.name == name })
 	n := s.nodes[i]
 	s.mu.Lock()
-	cache, caller, number := n.cache, n.caller, n.number
+	cache := n.cache
+	caller := n.caller
+	number := n.number
 	s.mu.Unlock()
 	if cache == nil {
 		time.Sleep(10 * time.Millisecond)
@@ -70,7 +72,8 @@ func (s *service) Do(name string, req *call.Call) (result call.Result, ok bool) 
 	if len(req.Keys) > 0 {
 		req.Keys = []string{cluster + "/" + req.Keys[0]}
 	}
-	from, isWrite := time.Since(s.start), req.Kind >= call.Set && req.Kind <= call.DeleteIfVersion
+	from := time.Since(s.start)
+	isWrite := req.Kind >= call.Set && req.Kind <= call.DeleteIfVersion
 	result = caller.Do(req)
 	result.Process = number
 	clusterAfter, idAfter := incarnation(cache)
@@ -93,13 +96,15 @@ func (s *service) observe(n *node, cluster, id string, w write, acknowledged boo
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if acknowledged {
-		s.writes, s.clusters[id] = append(s.writes, w), cluster
+		s.writes = append(s.writes, w)
+		s.clusters[id] = cluster
 	}
 	if cluster == "" {
 		return
 	}
 	if owner := s.owners[cluster]; owner == nil {
-		s.owners[cluster], s.firstSeenAt[cluster] = s, w.to
+		s.owners[cluster] = s
+		s.firstSeenAt[cluster] = w.to
 	} else if owner != s {
 		s.fail("mixed services: %s of %s holds the entries of %s after %.1f s", n.name, s.title(),
 			owner.title(), w.to.Seconds())
@@ -136,7 +141,8 @@ func (s *service) probe(ctx context.Context) {
 // another.
 func (s *service) checkSplitBrain() string {
 	s.mu.Lock()
-	all, merges := s.writes, s.merges
+	all := s.writes
+	merges := s.merges
 	s.mu.Unlock()
 	for _, at := range merges {
 		if !s.wasPartitioned(span{at, at}) {
@@ -194,7 +200,8 @@ func (w *world) awaitMerge() {
 func (s *service) isSplit() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	clusters, since := map[string]bool{}, time.Since(s.start)-maxLag
+	clusters := map[string]bool{}
+	since := time.Since(s.start) - maxLag
 	for _, x := range s.writes {
 		if x.node.service == s && x.to > since {
 			clusters[x.cluster] = true
@@ -243,7 +250,8 @@ func (s *service) awaitRecovery() (problem string) {
 		limit += max(s.deadTimeout, time.Minute)
 	}
 	for start := time.Now(); time.Since(start) < limit; time.Sleep(time.Second) {
-		if problem = s.checkHealth(); problem == "" {
+		problem = s.checkHealth()
+		if problem == "" {
 			return ""
 		}
 	}

@@ -41,7 +41,8 @@ func (s *dnsServer) set(records map[string][]netip.Addr) {
 func (s *dnsServer) configure(stale bool, limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.stale, s.limit = stale, limit
+	s.stale = stale
+	s.limit = limit
 	if !stale {
 		s.served = s.records
 	}
@@ -54,7 +55,8 @@ type resolver struct {
 }
 
 func (v resolver) qualify(host string) string {
-	if host = strings.TrimSuffix(host, "."); strings.HasSuffix(host, ".cluster.local") {
+	host = strings.TrimSuffix(host, ".")
+	if strings.HasSuffix(host, ".cluster.local") {
 		return host
 	}
 	return host + "." + v.namespace + ".svc.cluster.local"

@@ -30,8 +30,10 @@ type losses struct {
 // writeCanary writes an entry whose survival checkLostWrites verifies.
 func (s *service) writeCanary(n *node, number int) {
 	s.mu.Lock()
-	caller, cache := n.caller, n.cache
-	from, key := time.Since(s.start), fmt.Sprint(number)
+	caller := n.caller
+	cache := n.cache
+	from := time.Since(s.start)
+	key := fmt.Sprint(number)
 	noRecentExit := len(s.exits) == 0 || s.exits[len(s.exits)-1] < from-maxLag
 	s.mu.Unlock()
 	if cache == nil {
@@ -74,7 +76,8 @@ func (s *service) checkLostWrites() string {
 		if _, ok := a.Values[key]; ok || w.to >= readStart || s.wasPartitioned(span{w.from, time.Since(s.start)}) {
 			continue
 		}
-		exits, fewest := 0, 0
+		exits := 0
+		fewest := 0
 		for _, at := range s.exits {
 			if at > w.from {
 				exits++

@@ -48,19 +48,27 @@ func (p *planner) generateService(name, namespace string, first byte) {
 		deadTimeout:     oneOf(p, 15*time.Second, 15*time.Second, time.Minute),
 	}
 	if len(p.services) > 0 && p.IntN(3) > 0 { // usually deploy both services in the same way
-		s.discovery, s.addrsChange = p.services[0].discovery, p.services[0].addrsChange
+		s.discovery = p.services[0].discovery
+		s.addrsChange = p.services[0].addrsChange
 	}
 	s.canaries = map[string]span{}
 	size := oneOf(p, 1, 2, 3, 3, 3, 4, 5, 7)
 	if p.isolated {
-		s.discovery, s.zones, size = byName, p.IntN(4) > 0, oneOf(p, 3, 4, 5, 7)
+		s.discovery = byName
+		s.zones = p.IntN(4) > 0
+		size = oneOf(p, 3, 4, 5, 7)
 	}
 	if p.rollingReplacement {
-		s.discovery, s.durable, size = oneOf(p, byDNS, byDNS, bySRV), false, oneOf(p, 3, 3, 4, 5, 7)
+		s.discovery = oneOf(p, byDNS, byDNS, bySRV)
+		s.durable = false
+		size = oneOf(p, 3, 3, 4, 5, 7)
 	}
 	minimum := size
 	if p.autoscaled {
-		s.discovery, s.durable, size, minimum = oneOf(p, byDNS, byDNS, bySRV), false, p.podTarget(), minPods
+		s.discovery = oneOf(p, byDNS, byDNS, bySRV)
+		s.durable = false
+		size = p.podTarget()
+		minimum = minPods
 	}
 	if s.discovery != byName {
 		s.bootstrapQuorumOption = minimum/2 + 1

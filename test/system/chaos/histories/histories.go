@@ -86,7 +86,8 @@ func Run(cfg Config) (r Result, check func(*Result)) {
 	text := w.firstViolation()
 	cancel()
 	clients.Wait()
-	if r.Timeline = w.timeline; text != "" {
+	r.Timeline = w.timeline
+	if text != "" {
 		r.Violation = &workload.Violation{Text: text, Calls: r.Timeline}
 	} else {
 		for _, recorder := range all {
@@ -106,7 +107,8 @@ func Run(cfg Config) (r Result, check func(*Result)) {
 	}
 	return r, func(r *Result) {
 		for i, recorder := range all {
-			if r.Violation = recorder.Verify(); r.Violation != nil {
+			r.Violation = recorder.Verify()
+			if r.Violation != nil {
 				r.Violation.Text = cfg.Workloads[i%len(cfg.Workloads)] + ": " + r.Violation.Text
 				r.Violation.Calls = append(slices.Clone(r.Timeline), r.Violation.Calls...)
 				break
@@ -146,7 +148,8 @@ func (w *world) logf(format string, args ...any) {
 // run executes the events that [Config.Only] selects. It returns their numbers, and their counts by kind.
 func (p *planner) run(only []int) (numbers []int, kinds map[string]int) {
 	kinds = map[string]int{}
-	last, checkLast := p.start, func() {}
+	last := p.start
+	checkLast := func() {}
 	for i, e := range p.events {
 		if len(only) == 0 || slices.Contains(only, i+1) {
 			checkLast()
@@ -179,7 +182,8 @@ func (w *world) firstViolation() string {
 	for i, s := range w.services {
 		w.logf("everything is repaired, and only the seeds of %s are running: %s", s.title(), namesOf(s.seeds))
 		recovering.Go(func() {
-			if problems[i] = cmp.Or(s.awaitBootstrap(), s.awaitRecovery()); problems[i] == "" {
+			problems[i] = cmp.Or(s.awaitBootstrap(), s.awaitRecovery())
+			if problems[i] == "" {
 				problems[i] = cmp.Or(s.checkDNSMajority(), s.checkSplitBrain(), s.checkLostWrites())
 			}
 		})
@@ -201,7 +205,7 @@ func (p *planner) repair() {
 				if p.autoscaled { // in case the scale-down was skipped; see Config.Only
 					s.unlist([]*node{n})
 				}
-			} else if !p.autoscaled && !slices.Equal(n.currentSeeds, s.seeds) || n.isDrained() {
+			} else if (!p.autoscaled && !slices.Equal(n.currentSeeds, s.seeds)) || n.isDrained() {
 				n.stop()
 			}
 		}

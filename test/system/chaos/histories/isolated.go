@@ -39,15 +39,17 @@ func (s *service) intact() *intact {
 	in := &intact{service: s, at: now, processes: map[*node]*imdgo.Cache{}}
 	for _, n := range s.seeds {
 		cache := n.process()
-		if cache == nil || cache.Readable() != nil && !n.isDrained() {
+		if cache == nil || (cache.Readable() != nil && !n.isDrained()) {
 			return nil
 		}
 		cluster, _ := incarnation(cache)
-		if all, unreachable := votersOf(cache); unreachable > 0 || all < s.targetVoters() ||
-			in.cluster != "" && cluster != in.cluster {
+		all, unreachable := votersOf(cache)
+		inOtherCluster := in.cluster != "" && cluster != in.cluster
+		if unreachable > 0 || all < s.targetVoters() || inOtherCluster {
 			return nil
 		}
-		in.cluster, in.processes[n] = cluster, cache
+		in.cluster = cluster
+		in.processes[n] = cache
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

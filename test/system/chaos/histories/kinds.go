@@ -31,7 +31,8 @@ var kinds = []kind{
 		return p.terminate(n, "disappears with its machine", func(n *node) { n.crash(true) })
 	}},
 	{"one direction cut", func(p *planner, s *service) bool {
-		a, b := p.pick(s.nodes, isUp), p.pick(s.nodes, isUp)
+		a := p.pick(s.nodes, isUp)
+		b := p.pick(s.nodes, isUp)
 		return a != nil && a != b && p.cutLinks(fmt.Sprintf("packets from %s do not reach %s", a.name, b.name),
 			func(from, to *node) bool { return from == a && to == b })
 	}},
@@ -67,7 +68,8 @@ var isolatedKinds = []kind{
 
 // join plans the start of an extra process: a node that is not in the seed list.
 func (p *planner) join(s *service) bool {
-	if p.numExtras >= 6 || s.durable && (s.discovery != byName || s.fewSeeds) { // see service.durable
+	allowsExtras := !s.durable || (s.discovery == byName && !s.fewSeeds) // see service.durable
+	if p.numExtras >= 6 || !allowsExtras {
 		return false
 	}
 	p.numExtras++
@@ -92,7 +94,7 @@ func (p *planner) failZone(s *service) bool {
 func (p *planner) failSeedAndExtras(s *service) bool {
 	member := p.pick(s.seeds, isUp)
 	all := slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool {
-		return !n.up || n != member && slices.Contains(s.seeds, n)
+		return !n.up || (n != member && slices.Contains(s.seeds, n))
 	})
 	return len(all) > 1 && p.failMachines("the machine of "+namesOf(all)+" fails", all, true)
 }
@@ -124,7 +126,8 @@ func (p *planner) subset(from []*node) []*node {
 func restart(all []*node) func() {
 	var starts []func()
 	for _, n := range all {
-		seeds, addr := n.plannedSeeds, n.plannedAddr
+		seeds := n.plannedSeeds
+		addr := n.plannedAddr
 		starts = append(starts, func() { n.run(seeds, addr) })
 	}
 	return func() {
@@ -205,7 +208,8 @@ func (p *planner) partition(*service) bool {
 	var a, b []*node
 	candidates := p.subset(p.nodes())
 	for _, n := range p.nodes() {
-		if side[n] = slices.Contains(candidates, n) || !n.up && p.IntN(2) == 0; side[n] {
+		side[n] = slices.Contains(candidates, n) || (!n.up && p.IntN(2) == 0)
+		if side[n] {
 			a = append(a, n)
 		} else {
 			b = append(b, n)
@@ -245,7 +249,8 @@ func (p *planner) deploy(s *service) bool {
 	}
 	old := slices.Clone(s.seeds)
 	if s.mixedSeeds { // finish the current seed change before starting another
-		old, s.mixedSeeds = slices.Clone(s.nodes), false
+		old = slices.Clone(s.nodes)
+		s.mixedSeeds = false
 	} else if s.discovery == byName && p.IntN(3) > 0 {
 		p.changeSeeds(s, oneOf(p, addName, replaceName, removeName))
 	}
@@ -288,9 +293,11 @@ func (p *planner) changeSeeds(s *service, change int) {
 	if change != addName && len(s.seeds) > 1 && !s.durable {
 		i := p.IntN(len(s.seeds))
 		s.seeds = slices.Delete(slices.Clone(s.seeds), i, i+1)
-		s.seedRemoved, s.seedsChange = true, true
+		s.seedRemoved = true
+		s.seedsChange = true
 	}
 	if change != removeName && len(s.seeds) < 7 {
-		s.seeds, s.seedsChange = append(slices.Clone(s.seeds), s.newMember()), true
+		s.seeds = append(slices.Clone(s.seeds), s.newMember())
+		s.seedsChange = true
 	}
 }

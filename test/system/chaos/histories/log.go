@@ -75,7 +75,8 @@ func (w *world) await(timeout time.Duration, steps int) {
 		case <-deadline:
 			return
 		case <-w.stepLogged:
-			if steps--; steps == 0 {
+			steps--
+			if steps == 0 {
 				return
 			}
 		}

@@ -124,8 +124,11 @@ func (p *planner) planIsolated(s *service) {
 // addFault adds an event of one of the kinds, if any is possible.
 func (p *planner) addFault(s *service, kinds []kind) {
 	for _, i := range p.Perm(len(kinds)) {
-		if planned := len(p.events); kinds[i].plan(p, s) {
-			p.events[planned].kind, p.events[planned].service = kinds[i].name, s
+		planned := len(p.events)
+		ok := kinds[i].plan(p, s)
+		if ok {
+			p.events[planned].kind = kinds[i].name
+			p.events[planned].service = s
 			return
 		}
 	}
@@ -141,7 +144,8 @@ func (p *planner) startAll(s *service) {
 func (p *planner) startService(s *service) {
 	s.fewSeeds = s.hasFewSeeds()
 	old := s.seeds
-	if s.discovery == byName && !s.fewSeeds && !p.isolated && p.IntN(2) == 0 {
+	mayChangeSeeds := s.discovery == byName && !s.fewSeeds && !p.isolated
+	if mayChangeSeeds && p.IntN(2) == 0 {
 		p.changeSeeds(s, replaceName)
 	}
 	for _, n := range s.nodes {
@@ -175,12 +179,14 @@ const (
 // pause adds a pause after the last event.
 func (p *planner) pause(t pauseKind) {
 	about := func(d time.Duration) time.Duration { return time.Duration(p.ExpFloat64() * float64(d)) }
-	e, d := p.last(), time.Duration(0)
+	e := p.last()
+	d := time.Duration(0)
 	switch t {
 	case immediate:
 		d = about(20 * time.Millisecond)
 	case atStep:
-		d, e.steps = maxLag, 1+p.IntN(4)
+		d = maxLag
+		e.steps = 1 + p.IntN(4)
 	case fast:
 		d = about(time.Second)
 	case slow:
@@ -229,7 +235,7 @@ func (p *planner) launch(n *node, text string, seeds []*node) {
 		previous != nil && p.IntN(3) == 0 {
 		n.plannedAddr, previous.plannedAddr = previous.plannedAddr, netip.Addr{}
 		text += fmt.Sprintf(" at %v, the previous address of %s", n.plannedAddr, previous.name)
-	} else if !n.plannedAddr.IsValid() || n.addrsChange && p.IntN(2) == 0 {
+	} else if !n.plannedAddr.IsValid() || (n.addrsChange && p.IntN(2) == 0) {
 		p.numAddrs++
 		n.plannedAddr = netip.AddrFrom4([4]byte{10, 0, 0, p.numAddrs})
 		text += fmt.Sprintf(" at %v", n.plannedAddr)

@@ -45,13 +45,16 @@ func (p *planner) planRolling(s *service) {
 	for _, n := range old {
 		next := s.newMember()
 		p.numAddrs++
-		n.up, next.up, next.plannedAddr = false, true, netip.AddrFrom4([4]byte{10, 0, 0, p.numAddrs})
+		n.up = false
+		next.up = true
+		next.plannedAddr = netip.AddrFrom4([4]byte{10, 0, 0, p.numAddrs})
 		s.seeds = append(s.seeds, next)
 		steps = append(steps, replacement{n, next, pause(), pause(), oneOf(p, 0, pause()), p.IntN(2) == 0})
 	}
 	p.add(fmt.Sprintf("a rolling replacement of %s without Close starts, with pauses of about %v", s.title(), pace),
 		func() { s.replaceMembers(steps) })
-	p.last().kind, p.last().service = "rolling replacement without Close", s
+	p.last().kind = "rolling replacement without Close"
+	p.last().service = s
 }
 
 // replaceMembers replaces the members and checks the result. It does nothing unless all of them are ready.

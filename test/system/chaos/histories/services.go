@@ -185,12 +185,15 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 		}
 		n.runningPods[n] = time.Now()
 	}
-	n.cache, n.caller, n.currentSeeds = cache, call.NewCaller(cache), seeds
+	n.cache = cache
+	n.caller = call.NewCaller(cache)
+	n.currentSeeds = seeds
 }
 
 // linkLatency returns the latency of the link between two addresses. Most links are fast.
 func (w *world) linkLatency(a, b netip.Addr) time.Duration {
-	x, y := uint64(a.As4()[3]), uint64(b.As4()[3])
+	x := uint64(a.As4()[3])
+	y := uint64(b.As4()[3])
 	return w.latency >> rand.New(rand.NewPCG(w.seed, max(x, y)<<8|min(x, y))).IntN(5)
 }
 
@@ -205,7 +208,9 @@ func (n *node) process() *imdgo.Cache {
 func (n *node) takeCache() (cache *imdgo.Cache) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if cache, n.cache = n.cache, nil; cache != nil {
+	cache = n.cache
+	n.cache = nil
+	if cache != nil {
 		n.recordExit()
 		delete(n.runningPods, n)
 	}

@@ -53,7 +53,8 @@ func (s *service) votersIn(cluster string, t span) (fewest, most int) {
 	defer s.mu.Unlock()
 	for _, v := range s.voters {
 		if v.cluster == cluster && t.from <= v.at && v.at <= t.to {
-			fewest, most = min(cmp.Or(fewest, v.count), v.count), max(most, v.count)
+			fewest = min(cmp.Or(fewest, v.count), v.count)
+			most = max(most, v.count)
 		}
 	}
 	return fewest, most
@@ -84,7 +85,8 @@ func (s *service) allowsSplitBrain(a, b string, t span) bool {
 		return partitioned
 	}
 	older, newer := s.byAge(a, b)
-	created, second := s.firstSeen(older), s.firstSeen(newer)
+	created := s.firstSeen(older)
+	second := s.firstSeen(newer)
 	fewest, _ := s.votersIn(older, span{min(second, t.from) - maxLag, t.to + maxLag})
 	_, most := s.votersIn(older, span{0, t.to + maxLag})
 	nearBootstrap := func(d span) bool { return d.from <= created+maxLag && created-maxLag <= d.to }
@@ -126,7 +128,8 @@ func (s *service) checkBootstrap(ids []string) {
 	})
 	for _, n := range bootstrappers {
 		s.mu.Lock()
-		cache, seeds := n.cache, n.currentSeeds
+		cache := n.cache
+		seeds := n.currentSeeds
 		s.mu.Unlock()
 		rest := slices.DeleteFunc(slices.Clone(seeds), func(o *node) bool { return slices.Contains(bootstrappers, o) })
 		if cache != nil && slices.Contains(ids, cache.Stats().NodeID) && 2*len(rest) > len(seeds) {
@@ -144,7 +147,8 @@ func (s *service) recordFalseSeed(ids []string) bool {
 		cache := n.process()
 		return n.extra && cache != nil && slices.Contains(ids, cache.Stats().NodeID)
 	})
-	if now := time.Since(s.start); found {
+	if found {
+		now := time.Since(s.start)
 		s.falseSeed.Store(&span{now, now})
 	}
 	return found
@@ -159,8 +163,9 @@ func (s *service) recordUnlistedCluster(bootstrappers []*node) {
 		listed = append(listed, n.currentSeeds...)
 	}
 	for _, n := range s.nodes {
-		if n.cache != nil && slices.Contains(n.currentSeeds, n) && !slices.Contains(bootstrappers, n) &&
-			slices.ContainsFunc(s.writes, func(w write) bool { return w.node == n }) {
+		isRunningSeed := n.cache != nil && slices.Contains(n.currentSeeds, n)
+		hasWritten := slices.ContainsFunc(s.writes, func(w write) bool { return w.node == n })
+		if isRunningSeed && hasWritten && !slices.Contains(bootstrappers, n) {
 			others = append(others, n)
 		}
 	}

@@ -129,7 +129,8 @@ func (c *Cluster) dataDir(node string) (string, error) {
 	d := c.disks[node]
 	if d == nil {
 		var err error
-		if d, err = newDisk(c.cfg.Dir, node); err != nil && len(c.disks) == 0 {
+		d, err = newDisk(c.cfg.Dir, node)
+		if err != nil && len(c.disks) == 0 {
 			c.limits = append(c.limits, fmt.Sprintf("all nodes share one disk: %v", err))
 			c.cfg.Disks = false
 			return c.dataDir(node)
@@ -304,7 +305,8 @@ func (c *Cluster) Do(node string, req *call.Call) (a call.Result, running bool) 
 	result := new(call.Result) // may be written after this method returns
 	select {
 	case r := <-p.client.Go("Node.Do", req, result, make(chan *rpc.Call, 1)).Done:
-		if a = *result; r.Error != nil {
+		a = *result
+		if r.Error != nil {
 			a = call.Result{Outcome: call.Unknown, Error: r.Error.Error()}
 		}
 	case <-time.After(req.Timeout + maxResponseDelay): // the node is paused
@@ -312,6 +314,7 @@ func (c *Cluster) Do(node string, req *call.Call) (a call.Result, running bool) 
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	a.Process, a.Paused = p.number, p.paused || p.resumedAt.Add(maxClockLag).After(start)
+	a.Process = p.number
+	a.Paused = p.paused || p.resumedAt.Add(maxClockLag).After(start)
 	return a, true
 }

@@ -50,7 +50,8 @@ func (c *Cluster) pause(node string, paused bool, s syscall.Signal) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p := c.running[node]; p != nil {
-		p.paused, p.resumedAt = paused, time.Now()
+		p.paused = paused
+		p.resumedAt = time.Now()
 		_ = p.cmd.Process.Signal(s) // the process may have exited
 	}
 }
@@ -125,7 +126,8 @@ func (c *Cluster) SetFailpoint(a faults.Failpoint) {
 	c.failpointDone = nil
 	for node, p := range c.running {
 		own := SequencedFailpoint{a, c.failpointSeq}
-		if own.Hit = nil; a.Node != "" && a.Node != node {
+		own.Hit = nil
+		if a.Node != "" && a.Node != node {
 			own.Failpoint = faults.Failpoint{}
 		}
 		lethal := own.Action == faults.Die && own.Point != ""

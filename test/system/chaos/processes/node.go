@@ -55,7 +55,8 @@ func RunNode(config string) error {
 	}
 	failpoint.SetHook(n.onFailpoint)
 	var err error
-	if n.cache, err = imdgo.New(opts...); err != nil {
+	n.cache, err = imdgo.New(opts...)
+	if err != nil {
 		return err
 	}
 	n.caller = call.NewCaller(n.cache)

@@ -195,7 +195,8 @@ func (c *Cluster) Do(node string, req *call.Call) (call.Result, bool) {
 	result := p.caller.Do(req)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	result.Process, result.Halted = p.number, c.haltedUntil[node].After(start)
+	result.Process = p.number
+	result.Halted = c.haltedUntil[node].After(start)
 	return result, true
 }
 
@@ -246,13 +247,19 @@ func (c *Cluster) onFailpoint(point string, clock any) (again bool) {
 		time.Sleep(c.cfg.Sync)
 	}
 	fp := c.failpoint.Load()
-	if fp == nil || fp.Point != point || fp.Action == faults.Halt && slices.Contains(lockedPoints, point) {
+	if fp == nil || fp.Point != point {
+		return false
+	}
+	if fp.Action == faults.Halt && slices.Contains(lockedPoints, point) {
 		return false
 	}
 	c.mu.Lock()
 	node := c.clocks[clock]
 	c.mu.Unlock()
-	if node == "" || fp.Node != "" && fp.Node != node || !fp.Always && !c.failpoint.CompareAndSwap(fp, nil) {
+	if node == "" || (fp.Node != "" && fp.Node != node) {
+		return false
+	}
+	if !fp.Always && !c.failpoint.CompareAndSwap(fp, nil) {
 		return false
 	}
 	select {

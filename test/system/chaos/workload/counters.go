@@ -33,8 +33,10 @@ func (w *counters) increment(c *Client) {
 		}
 		// If the entry does not exist, the version is 0, and SetIfVersion then stores only if it is still
 		// absent.
-		req.Kind, req.Consistency = call.SetIfVersion, call.Consistency{}
-		req.OldVersion, req.Value = e.Result.Version, e.Result.Value+1
+		req.Kind = call.SetIfVersion
+		req.Consistency = call.Consistency{}
+		req.OldVersion = e.Result.Version
+		req.Value = e.Result.Value + 1
 		c.DoOnAny(req)
 	}
 }
@@ -56,7 +58,9 @@ func (w *counters) Finish(c *Client) {
 
 // Check implements [Workload].
 func (w *counters) Check(_ *Run, calls []*Event) *Violation {
-	stored, unknown, last := map[string]map[int64]*Event{}, map[string]int64{}, map[string]*Event{}
+	stored := map[string]map[int64]*Event{}
+	unknown := map[string]int64{}
+	last := map[string]*Event{}
 	for _, e := range calls {
 		key := e.Call.Keys[0]
 		if stored[key] == nil {

@@ -42,8 +42,10 @@ func (w *idle) use(c *Client) {
 		if e := c.DoOnAny(req); e == nil || e.Result.Outcome != call.Done {
 			continue
 		}
-		req.Kind, req.Value = call.Read, 0
-		node, moves := c.AnyNode(), c.IntN(2) == 0
+		req.Kind = call.Read
+		req.Value = 0
+		node := c.AnyNode()
+		moves := c.IntN(2) == 0
 		for left := c.IntN(8); left > 0 && c.pause(c.upTo(minLifetime)) && w.visit(c, node, req); left-- {
 			if moves {
 				node = c.AnyNode()
@@ -68,7 +70,7 @@ func (w *idle) visit(c *Client, node string, read call.Call) bool {
 	c.Do(node, probe)
 	for i := range visitReads {
 		read.Linearizable = i == visitReads-1
-		if e := c.Do(node, read); e == nil || e.Result.Outcome == call.Absent && read.Linearizable {
+		if e := c.Do(node, read); e == nil || (e.Result.Outcome == call.Absent && read.Linearizable) {
 			return e == nil
 		}
 		time.Sleep(renewalDelay)
@@ -136,9 +138,10 @@ func checkIdleStays(calls []*Event) *Violation {
 // Its last read shows that the entry still existed when the renewals arrived.
 func isUndisturbed(visit []*Event) bool {
 	for i, e := range visit {
-		if e.Call.Kind != []call.Kind{call.DeleteIfVersion, call.Read}[i%2] || e.Result.Outcome != call.Done ||
-			e.Result.Paused ||
-			e.process() != visit[0].process() || e.To-visit[0].From > call.MaxIdle/4 {
+		wantKind := []call.Kind{call.DeleteIfVersion, call.Read}[i%2]
+		succeeded := e.Result.Outcome == call.Done && !e.Result.Paused
+		followsFirst := e.process() == visit[0].process() && e.To-visit[0].From <= call.MaxIdle/4
+		if e.Call.Kind != wantKind || !succeeded || !followsFirst {
 			return false
 		}
 	}
@@ -153,7 +156,8 @@ func isUndisturbed(visit []*Event) bool {
 // allowance.
 func checkIdleExpires(run *Run, calls []*Event) *Violation {
 	var gone *Event
-	mayRenew, allOutcomesKnown := map[process]bool{}, true
+	mayRenew := map[process]bool{}
+	allOutcomesKnown := true
 	for i, e := range calls {
 		found := e.Call.Kind == call.Read && e.Result.Outcome == call.Done
 		switch {

@@ -63,7 +63,8 @@ func (w *invalidations) keys() []string {
 // that invalidations race with loads, and others rarely, so that a lost invalidation is not masked by a
 // later one.
 func (w *invalidations) anyRow(c *Client, kind call.Kind) call.Call {
-	maps, keys := w.maps(c), w.keys()
+	maps := w.maps(c)
+	keys := w.keys()
 	key := keys[c.IntN(1+c.IntN(len(keys)))]
 	return call.Call{Kind: kind, Map: maps[c.IntN(len(maps))], Keys: []string{key}}
 }
@@ -98,11 +99,15 @@ func (w *invalidations) load(c *Client) {
 	names := c.recorder.run.Cluster.Names()
 	unhealthy := names[c.recorder.run.Seed%uint64(len(names))]
 	for c.Next() {
-		node, req := c.AnyNode(), w.anyRow(c, call.Load)
-		if req.Delay = c.upTo(maxQueryTime); c.IntN(4) == 0 {
-			req.Kind, req.Keys = call.LoadMany, w.keys()[c.IntN(len(w.keys())):]
+		node := c.AnyNode()
+		req := w.anyRow(c, call.Load)
+		req.Delay = c.upTo(maxQueryTime)
+		if c.IntN(4) == 0 {
+			req.Kind = call.LoadMany
+			req.Keys = w.keys()[c.IntN(len(w.keys())):]
 		} else if node == unhealthy && c.IntN(8) == 0 { // the load outlives its caller, and returns a stale value
-			req.Delay, req.Timeout = c.upTo(3*time.Second), 20*time.Millisecond
+			req.Delay = c.upTo(3 * time.Second)
+			req.Timeout = 20 * time.Millisecond
 		}
 		c.Do(node, req)
 	}
@@ -111,8 +116,10 @@ func (w *invalidations) load(c *Client) {
 // loadHotKey requests one key in overlapping calls, which a node must coalesce and then serve from memory.
 func (w *invalidations) loadHotKey(c *Client) {
 	for c.pause(c.upTo(400 * time.Millisecond)) {
-		node, req := c.AnyNode(), w.anyRow(c, call.Load)
-		req.Delay, req.Timeout = c.upTo(maxQueryTime), minTimeout(req.Map)
+		node := c.AnyNode()
+		req := w.anyRow(c, call.Load)
+		req.Delay = c.upTo(maxQueryTime)
+		req.Timeout = minTimeout(req.Map)
 		var callers sync.WaitGroup
 		for range 16 {
 			callers.Go(func() { c.Do(node, req) })
@@ -127,10 +134,15 @@ func (w *invalidations) loadHotKey(c *Client) {
 func (w *invalidations) loadHungKey(c *Client) {
 	for n := 0; c.pause(c.upTo(2 * time.Second)); n++ {
 		req := w.anyRow(c, call.Load)
-		req.Keys, req.Delay, req.Timeout = []string{fmt.Sprint("hung ", n)}, time.Hour, 200*time.Millisecond
+		req.Keys = []string{fmt.Sprint("hung ", n)}
+		req.Delay = time.Hour
+		req.Timeout = 200 * time.Millisecond
 		hung := c.DoOnAny(req)
-		if req.Delay, req.Timeout = c.upTo(maxQueryTime), minTimeout(req.Map); c.IntN(2) == 0 {
-			req.Kind, req.Keys = call.LoadMany, append(req.Keys[:1:1], w.keys()[0])
+		req.Delay = c.upTo(maxQueryTime)
+		req.Timeout = minTimeout(req.Map)
+		if c.IntN(2) == 0 {
+			req.Kind = call.LoadMany
+			req.Keys = append(req.Keys[:1:1], w.keys()[0])
 		}
 		if node := c.AnyNode(); hung != nil && node != hung.Node {
 			c.Do(node, req)
@@ -158,7 +170,8 @@ func (w *invalidations) scan(c *Client) {
 
 // Finish waits until nothing is pending, and then looks up all keys on all nodes.
 func (w *invalidations) Finish(c *Client) {
-	names, start := c.recorder.run.Cluster.Names(), time.Now()
+	names := c.recorder.run.Cluster.Names()
+	start := time.Now()
 	for _, node := range names {
 		for time.Since(start) < maxPendingTime &&
 			isPending(c.Do(node, call.Call{Kind: call.Pending, Timeout: finalTimeout})) {

@@ -57,8 +57,10 @@ func (w *loads) change(c *Client) {
 func (w *loads) load(c *Client) {
 	for c.Next() {
 		req := w.anyKey(c, call.Load)
-		if req.Delay = c.upTo(30 * time.Millisecond); c.IntN(4) == 0 {
-			req.Kind, req.Keys = call.LoadMany, loadKeys
+		req.Delay = c.upTo(30 * time.Millisecond)
+		if c.IntN(4) == 0 {
+			req.Kind = call.LoadMany
+			req.Keys = loadKeys
 		}
 		c.DoOnAny(req)
 	}
@@ -89,7 +91,8 @@ func (w *loads) Finish(c *Client) {
 // missEverywhere makes all nodes miss the same key. Some loads take so long that their node must renew its
 // lease. Test writes before and after the loads show whether the cluster is healthy.
 func (w *loads) missEverywhere(c *Client) {
-	names, name := c.recorder.run.Cluster.Names(), c.maybePartitioned(onceMap)
+	names := c.recorder.run.Cluster.Names()
+	name := c.maybePartitioned(onceMap)
 	probe := func() {
 		for _, node := range names {
 			c.Do(node, call.Call{Kind: call.Inspect, Map: name})
@@ -166,7 +169,9 @@ func checkNoStaleLoads(calls []*Event) *Violation {
 		process // the zero value stands for the whole cluster
 		mapKey
 	}
-	changed, required, unknownWrites := map[viewpoint]lowerBound{}, map[*Event][]lowerBound{}, map[int64]bool{}
+	changed := map[viewpoint]lowerBound{}
+	required := map[*Event][]lowerBound{}
+	unknownWrites := map[int64]bool{}
 	var found *Violation
 	chronological(calls, func(e *Event) {
 		var on process
@@ -200,7 +205,8 @@ func checkNoStaleLoads(calls []*Event) *Violation {
 // required holds that change for each key of the call.
 func checkAges(e *Event, required []lowerBound, unknownWrites map[int64]bool) *Violation {
 	for i, key := range e.Call.Keys {
-		value, ok := e.Result.Value, true
+		value := e.Result.Value
+		ok := true
 		if e.Call.Kind == call.LoadMany {
 			value, ok = e.Result.Values[key]
 		}

@@ -49,7 +49,9 @@ func (w *locks) acquire(c *Client) {
 				req.Kind = call.SetIfVersion
 				e = c.DoOnAny(req)
 			default:
-				req.Kind, req.Value, req.TTL = call.DeleteIfVersion, 0, 0
+				req.Kind = call.DeleteIfVersion
+				req.Value = 0
+				req.TTL = 0
 				c.DoOnAny(req)
 				e = nil
 			}
@@ -100,7 +102,8 @@ func drift(d time.Duration) time.Duration { return d/1000 + time.Microsecond }
 // Check implements [Workload].
 func (w *locks) Check(run *Run, calls []*Event) *Violation {
 	holds := holdsOf(calls)
-	byKey, byVersion := map[string][]*hold{}, map[uint64]*hold{}
+	byKey := map[string][]*hold{}
+	byVersion := map[uint64]*hold{}
 	for _, h := range holds {
 		byKey[h.acquired.Call.Keys[0]] = append(byKey[h.acquired.Call.Keys[0]], h)
 		for v := range h.versions {
@@ -114,8 +117,9 @@ func (w *locks) Check(run *Run, calls []*Event) *Violation {
 				break // locks may have expired early
 			}
 			for _, b := range all[i+1:] {
-				if b.acquired.StartSeq > a.acquired.EndSeq && b.acquired.To < a.earliestExpiry &&
-					(a.released == nil || b.acquired.EndSeq < a.released.StartSeq) {
+				withinTTL := b.acquired.StartSeq > a.acquired.EndSeq && b.acquired.To < a.earliestExpiry
+				beforeRelease := a.released == nil || b.acquired.EndSeq < a.released.StartSeq
+				if withinTTL && beforeRelease {
 					return violation(fmt.Sprintf("a lock was acquired while client %d held it", a.acquired.Client),
 						a.acquired, b.acquired, a.released)
 				}
@@ -124,8 +128,8 @@ func (w *locks) Check(run *Run, calls []*Event) *Violation {
 	}
 	var found *Violation
 	chronological(calls, func(*Event) {}, func(e *Event) {
-		if found != nil || e.Result.Outcome > call.Absent || e.Call.Kind != call.Read &&
-			(e.Call.Kind != call.SetIfAbsent || e.Result.Stored) {
+		observes := e.Call.Kind == call.Read || (e.Call.Kind == call.SetIfAbsent && !e.Result.Stored)
+		if found != nil || e.Result.Outcome > call.Absent || !observes {
 			return
 		}
 		h := holds[e.Result.Value]
@@ -133,7 +137,9 @@ func (w *locks) Check(run *Run, calls []*Event) *Violation {
 			h = byVersion[e.Result.Version]
 		}
 		local := e.Call.Kind == call.Read && !e.Call.Linearizable
-		if h != nil && h.latestExpiry != 0 && e.From > h.latestExpiry+maxExpiryDelay && !(local && e.Result.Paused) {
+		overdue := h != nil && h.latestExpiry != 0 && e.From > h.latestExpiry+maxExpiryDelay
+		excused := local && e.Result.Paused
+		if overdue && !excused {
 			found = violation(fmt.Sprintf("a lock still existed %v after its TTL", e.From-h.latestExpiry), h.acquired,
 				e)
 			return
@@ -169,7 +175,8 @@ func (w *locks) Check(run *Run, calls []*Event) *Violation {
 
 // holdsOf returns the holds of all locks, by the value that the holder wrote.
 func holdsOf(calls []*Event) map[int64]*hold {
-	holds, byVersion := map[int64]*hold{}, map[uint64]*hold{}
+	holds := map[int64]*hold{}
+	byVersion := map[uint64]*hold{}
 	for _, e := range calls {
 		switch {
 		case e.Call.Kind == call.SetIfAbsent && e.Result.Stored:
@@ -179,16 +186,18 @@ func holdsOf(calls []*Event) map[int64]*hold {
 				seen:     map[process]bool{},
 				goneOn:   map[process]*Event{},
 			}
-			h.earliestExpiry, h.latestExpiry = e.From+e.Call.TTL-drift(e.Call.TTL)-maxEarlyExpiry,
-				e.To+e.Call.TTL+drift(e.Call.TTL)
-			holds[e.Call.Value], byVersion[e.Result.Version] = h, h
+			h.earliestExpiry = e.From + e.Call.TTL - drift(e.Call.TTL) - maxEarlyExpiry
+			h.latestExpiry = e.To + e.Call.TTL + drift(e.Call.TTL)
+			holds[e.Call.Value] = h
+			byVersion[e.Result.Version] = h
 		case e.Call.Kind == call.SetIfVersion && e.Result.Stored:
 			h := byVersion[e.Call.OldVersion]
 			h.earliestExpiry = e.From + e.Call.TTL - drift(e.Call.TTL) - maxEarlyExpiry
 			if h.latestExpiry != 0 {
 				h.latestExpiry = e.To + e.Call.TTL + drift(e.Call.TTL)
 			}
-			h.versions[e.Result.Version], byVersion[e.Result.Version] = true, h
+			h.versions[e.Result.Version] = true
+			byVersion[e.Result.Version] = h
 		case e.Call.Kind == call.SetIfVersion && e.Result.Outcome == call.Unknown:
 			byVersion[e.Call.OldVersion].latestExpiry = 0
 		case e.Call.Kind == call.DeleteIfVersion:

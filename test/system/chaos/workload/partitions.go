@@ -50,6 +50,6 @@ func (c *Client) inspectPartitions() {
 func checkableCalls(calls []*Event) []*Event {
 	lost := slices.ContainsFunc(calls, func(e *Event) bool { return e.Result.Node.Lost > 0 })
 	return slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool {
-		return e.Call.Kind == call.Inspect || lost && call.IsPartitioned(e.Call.Map)
+		return e.Call.Kind == call.Inspect || (lost && call.IsPartitioned(e.Call.Map))
 	})
 }

@@ -65,7 +65,8 @@ func checkNothingPending(calls []*Event) *Violation {
 		if e.Call.Kind != call.Pending || e.Call.Timeout != finalTimeout || seen[e.Node] {
 			continue
 		}
-		if seen[e.Node] = true; isPending(e) {
+		seen[e.Node] = true
+		if isPending(e) {
 			return violation(fmt.Sprintf("invalidations are still pending %v after the last fault", maxPendingTime), e)
 		}
 	}
@@ -98,12 +99,14 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 // third node ran that query, the load may be stuck too, because that node may also hang or die.
 func mayHang(e *Event, queries map[mapKey][]query) bool {
 	for _, key := range e.Call.Keys {
-		others, hangs := map[process]bool{}, false
+		others := map[process]bool{}
+		hangs := false
 		for _, req := range queries[mapKey{e.Call.Map, key}] {
 			switch slow := req.to-req.from > maxQueryTime; {
 			case req.from > e.To || req.to+leaseTTL < e.From:
 			case req.process != e.process():
-				others[req.process], hangs = true, hangs || slow
+				others[req.process] = true
+				hangs = hangs || slow
 			case slow:
 				return true
 			}

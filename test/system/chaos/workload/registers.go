@@ -52,16 +52,23 @@ func (w *registers) use(c *Client) {
 		switch kind := c.IntN(10); {
 		case kind < 4:
 		case kind < 6:
-			req.Kind, req.Consistency = call.Set, call.Consistency{}
+			req.Kind = call.Set
+			req.Consistency = call.Consistency{}
 		case kind < 7:
-			req.Kind, req.Consistency = call.SetIfAbsent, call.Consistency{}
+			req.Kind = call.SetIfAbsent
+			req.Consistency = call.Consistency{}
 		case kind < 8:
-			req.Kind, req.Consistency = call.Delete, call.Consistency{}
+			req.Kind = call.Delete
+			req.Consistency = call.Consistency{}
 		case last == nil || last.Result.Version == 0:
 		case kind < 9:
-			req.Kind, req.Consistency, req.OldVersion = call.SetIfVersion, call.Consistency{}, last.Result.Version
+			req.Kind = call.SetIfVersion
+			req.Consistency = call.Consistency{}
+			req.OldVersion = last.Result.Version
 		default:
-			req.Kind, req.Consistency, req.OldVersion = call.DeleteIfVersion, call.Consistency{}, last.Result.Version
+			req.Kind = call.DeleteIfVersion
+			req.Consistency = call.Consistency{}
+			req.OldVersion = last.Result.Version
 		}
 		if req.Kind == call.Set || req.Kind == call.SetIfAbsent || req.Kind == call.SetIfVersion {
 			req.Value = w.lastValue.Add(1)
@@ -124,7 +131,8 @@ func (w *registers) Check(run *Run, calls []*Event) *Violation {
 
 // valuesOf returns the value of each version that the calls reveal.
 func valuesOf(events []*Event) (map[uint64]int64, *Violation) {
-	values, by := map[uint64]int64{0: 0}, map[uint64]*Event{}
+	values := map[uint64]int64{0: 0}
+	by := map[uint64]*Event{}
 	for _, e := range events {
 		value := e.Result.Value
 		if e.Result.Stored && e.Call.Kind != call.DeleteIfVersion {
@@ -137,7 +145,8 @@ func valuesOf(events []*Event) (map[uint64]int64, *Violation) {
 			return nil, violation(fmt.Sprintf("version %d identifies both %d and %d", e.Result.Version, old, value),
 				by[e.Result.Version], e)
 		}
-		values[e.Result.Version], by[e.Result.Version] = value, e
+		values[e.Result.Version] = value
+		by[e.Result.Version] = e
 	}
 	return values, nil
 }
@@ -221,22 +230,26 @@ func shrink(events []*Event, fails func([]*Event) bool) []*Event {
 // withoutValue removes a call. For a write, it also removes the calls that saw its value, transitively.
 func withoutValue(events []*Event, e *Event) []*Event {
 	removed := map[*Event]bool{e: true}
-	versions, values := map[uint64]bool{}, map[int64]bool{}
+	versions := map[uint64]bool{}
+	values := map[int64]bool{}
 	for changed := true; changed; {
 		changed = false
 		for _, o := range events {
 			if removed[o] && o.Call.Value != 0 && !values[o.Call.Value] {
-				values[o.Call.Value], changed = true, true
+				values[o.Call.Value] = true
+				changed = true
 			}
 			if values[o.Result.Value] || values[o.Call.Value] {
 				versions[o.Result.Version] = o.Result.Version != 0
 			}
 			saw := values[o.Result.Value] || versions[o.Result.Version] || versions[o.Call.OldVersion]
 			if saw && !removed[o] {
-				removed[o], changed = true, true
+				removed[o] = true
+				changed = true
 			}
-			if removed[o] && (o.Call.Kind == call.Delete || o.Call.Kind == call.DeleteIfVersion &&
-				(o.Result.Stored || o.Result.Outcome == call.Unknown)) {
+			mayHaveApplied := o.Result.Stored || o.Result.Outcome == call.Unknown
+			deletes := o.Call.Kind == call.Delete || (o.Call.Kind == call.DeleteIfVersion && mayHaveApplied)
+			if removed[o] && deletes {
 				return events
 			}
 		}

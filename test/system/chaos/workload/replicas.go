@@ -94,7 +94,9 @@ func sameIndex(statuses []*Event) bool {
 
 // Check implements [Workload].
 func (w *replicas) Check(run *Run, calls []*Event) *Violation {
-	byIndex, last, overBudgetSince := map[uint64]*Event{}, map[string]*Event{}, map[process]*Event{}
+	byIndex := map[uint64]*Event{}
+	last := map[string]*Event{}
+	overBudgetSince := map[process]*Event{}
 	for _, e := range calls {
 		n := e.Result.Node
 		if e.Call.Kind != call.Inspect || n.Index == 0 {
@@ -112,7 +114,8 @@ func (w *replicas) Check(run *Run, calls []*Event) *Violation {
 			(run.InProcess || e.To-start.From > maxOverBudgetTime) {
 			return violation(fmt.Sprintf("a node uses %d bytes of a budget of %d", n.Used, n.Budget), e)
 		}
-		byIndex[n.Index], last[e.Node] = e, e
+		byIndex[n.Index] = e
+		last[e.Node] = e
 	}
 	var statuses []*Event
 	for _, e := range last {

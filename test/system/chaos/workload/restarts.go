@@ -43,7 +43,9 @@ func (w *restarts) use(c *Client) {
 			Consistency: call.Consistency{After: bookmark.Result.Bookmark},
 		}
 		c.DoOnAny(read)
-		req.Kind, req.OldVersion, req.Value = call.SetIfVersion, e.Result.Version, w.lastValue.Add(1)
+		req.Kind = call.SetIfVersion
+		req.OldVersion = e.Result.Version
+		req.Value = w.lastValue.Add(1)
 		c.DoOnAny(req)
 	}
 }
@@ -53,7 +55,9 @@ func (w *restarts) Finish(*Client) {}
 
 // Check implements [Workload].
 func (w *restarts) Check(run *Run, calls []*Event) *Violation {
-	byKey, bookmarks, versions := map[string][]*Event{}, map[string]*Event{}, map[uint64]*Event{}
+	byKey := map[string][]*Event{}
+	bookmarks := map[string]*Event{}
+	versions := map[uint64]*Event{}
 	for _, e := range calls {
 		if e.Call.Kind == call.Bookmark {
 			if e.Result.Outcome == call.Done && e.Result.Bookmark != noPosition && bookmarks[e.Result.Bookmark] == nil {

@@ -55,7 +55,7 @@ func (s *rowBounds) record(e *Event) {
 		s.own[processMapKey{p, key}] = f
 	}
 	s.unconfirmed[p] = slices.DeleteFunc(append(s.unconfirmed[p], e), func(earlier *Event) bool {
-		if e.Result.Pending > 0 || earlier != e && earlier.EndSeq > e.StartSeq {
+		if e.Result.Pending > 0 || (earlier != e && earlier.EndSeq > e.StartSeq) {
 			return earlier.Call.Kind == call.Pending
 		}
 		for _, key := range invalidatedBy(earlier) {
@@ -72,7 +72,8 @@ func (s *rowBounds) check(e *Event) *Violation {
 	for _, key := range e.Call.Keys {
 		version, found := e.Result.Values[key]
 		if e.Call.Kind == call.Read || e.Call.Kind == call.Load {
-			version, found = e.Result.Value, true
+			version = e.Result.Value
+			found = true
 		}
 		if !found && e.Call.Kind == call.LoadMany {
 			return violation("GetOrLoadMany omitted a key that the database holds", e)

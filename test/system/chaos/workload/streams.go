@@ -58,7 +58,8 @@ func (w *streams) write(c *Client, id int64) {
 		if s.epoch >= 2 {
 			c.DoOnAny(call.Call{Kind: call.Delete, Map: streamMap, Keys: stream{id, s.epoch - 2}.keys()})
 		}
-		keys, kind := s.keys(), call.SetMany
+		keys := s.keys()
+		kind := call.SetMany
 		if len(keys) == 1 {
 			kind = call.Set
 		}
@@ -92,7 +93,8 @@ func (w *streams) read(c *Client) {
 		case 3:
 			req.Linearizable = true
 		case 4:
-			req.Bounded, req.Staleness = true, stalenessBounds[c.IntN(len(stalenessBounds))]
+			req.Bounded = true
+			req.Staleness = stalenessBounds[c.IntN(len(stalenessBounds))]
 		case 5, 6: // a session moves to another node
 			c.Do(node, req)
 			if bookmark := c.Do(node, call.Call{Kind: call.Bookmark}); bookmark != nil {
@@ -101,8 +103,10 @@ func (w *streams) read(c *Client) {
 			}
 			continue
 		case 7:
-			req.Kind, req.Keys = call.Snapshot, nil
-			req.Linearizable, req.Delay = c.IntN(2) == 0, time.Duration(c.Int64N(int64(2*time.Millisecond)))
+			req.Kind = call.Snapshot
+			req.Keys = nil
+			req.Linearizable = c.IntN(2) == 0
+			req.Delay = time.Duration(c.Int64N(int64(2 * time.Millisecond)))
 		}
 		c.Do(node, req)
 	}
@@ -283,7 +287,8 @@ func requirements(e *Event, histories map[stream]*streamHistory, boundsOf func(s
 	bookmarks map[bookmarkStream]lowerBound) map[stream]lowerBound {
 	all := map[stream]lowerBound{}
 	require := func(s stream, key string) {
-		h, f := histories[s], boundsOf(s)
+		h := histories[s]
+		f := boundsOf(s)
 		switch g := e.Call.Consistency; {
 		case h == nil:
 		case g.Linearizable:
@@ -316,10 +321,12 @@ func requirements(e *Event, histories map[stream]*streamHistory, boundsOf func(s
 
 // checkRead checks a value that a read returned. n is 0 for a missing entry.
 func checkRead(e *Event, s stream, n int64, h *streamHistory, required lowerBound) *Violation {
-	if h == nil && n == 0 || h != nil && h.deleteStartSeq < e.EndSeq {
+	mayBeDeleted := h != nil && h.deleteStartSeq < e.EndSeq
+	if mayBeDeleted || (h == nil && n == 0) {
 		return nil
 	}
-	if h == nil || n > int64(len(h.writes)) || n > 0 && h.writes[n-1] == nil {
+	inRange := h != nil && n <= int64(len(h.writes))
+	if !inRange || (n > 0 && h.writes[n-1] == nil) {
 		return violation(fmt.Sprintf("a read returned %d, which was never written, or whose write was rejected", n), e)
 	}
 	if n > 0 && h.writes[n-1].StartSeq > e.EndSeq {
@@ -327,7 +334,8 @@ func checkRead(e *Event, s stream, n int64, h *streamHistory, required lowerBoun
 	}
 	local := e.Call.Consistency == call.Consistency{}
 	// A local read on a node that has not caught up may find no entry.
-	if n >= required.value || n == 0 && local && e.Call.Kind == call.Read && e.Call.Timeout != finalTimeout {
+	mayMiss := local && e.Call.Kind == call.Read && e.Call.Timeout != finalTimeout
+	if n >= required.value || (n == 0 && mayMiss) {
 		return nil
 	}
 	return violation(fmt.Sprintf("stream %d.%d: a read returned %d, want at least %d", s.id, s.epoch, n,
@@ -355,7 +363,8 @@ func checkSnapshot(e *Event, histories map[stream]*streamHistory, required map[s
 			return v
 		}
 		if n > 0 && h.writes[n-1].StartSeq > latestStartSeq {
-			latestStartSeq, latestWrite = h.writes[n-1].StartSeq, h.writes[n-1]
+			latestStartSeq = h.writes[n-1].StartSeq
+			latestWrite = h.writes[n-1]
 		}
 	}
 	for s, h := range histories {

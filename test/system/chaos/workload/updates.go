@@ -29,12 +29,16 @@ func (w *updates) add(c *Client) {
 		req.Keys = []string{fmt.Sprint(req.Value / callsPerKey)}
 		switch c.IntN(4) {
 		case 0:
-			req.Map, req.Kind = c.maybePartitioned(call.Sums), call.Increment
+			req.Map = c.maybePartitioned(call.Sums)
+			req.Kind = call.Increment
 		case 1:
 			req.Map = c.maybePartitioned(call.Sums)
 		}
-		if c.DoOnAny(req); c.IntN(4) == 0 { // another node may still hold the old value
-			req.Kind, req.Abort, req.Value = call.Update, true, 0
+		c.DoOnAny(req)
+		if c.IntN(4) == 0 { // another node may still hold the old value
+			req.Kind = call.Update
+			req.Abort = true
+			req.Value = 0
 			c.DoOnAny(req)
 		}
 	}
@@ -65,7 +69,8 @@ func (w *updates) Check(_ *Run, calls []*Event) *Violation {
 	byKey := map[mapKey][]*Event{}
 	for _, e := range checkableCalls(calls) {
 		k := mapKey{e.Call.Map, e.Call.Keys[0]}
-		if byKey[k] = append(byKey[k], e); len(byKey[k]) == 1 {
+		byKey[k] = append(byKey[k], e)
+		if len(byKey[k]) == 1 {
 			keys = append(keys, k)
 		}
 	}
@@ -84,9 +89,11 @@ func (w *updates) Check(_ *Run, calls []*Event) *Violation {
 func checkSums(calls []*Event) (found *Violation) {
 	var reached lowerBound
 	var possible int64 // the number of started calls that may have been applied
-	required, producedBy := map[*Event]lowerBound{}, map[int64]*Event{}
+	required := map[*Event]lowerBound{}
+	producedBy := map[int64]*Event{}
 	chronological(calls, func(e *Event) {
-		if required[e] = reached; !e.Call.Abort && e.Result.Outcome != call.Rejected {
+		required[e] = reached
+		if !e.Call.Abort && e.Result.Outcome != call.Rejected {
 			possible++
 		}
 	}, func(e *Event) {
@@ -117,10 +124,12 @@ func checkUpdateIDs(calls []*Event) *Violation {
 	for _, e := range calls {
 		byID[e.Call.Value] = e
 	}
-	sumOf, idOf := map[int64]lowerBound{}, map[int64]lowerBound{} // each with the call that reported it
+	sumOf := map[int64]lowerBound{}
+	idOf := map[int64]lowerBound{} // each with the call that reported it
 	for _, e := range calls {
 		for i := 0; e.Result.Outcome == call.Done && i < len(e.Result.UpdateIDs); i++ {
-			id, sum := e.Result.UpdateIDs[i], e.Result.Value-int64(i)
+			id := e.Result.UpdateIDs[i]
+			sum := e.Result.Value - int64(i)
 			switch update, s, t := byID[id], sumOf[id], idOf[sum]; {
 			case update == nil || update.Result.Outcome == call.Rejected:
 				return violation(fmt.Sprintf("update %d counts, although it was rejected", id), update, e)
@@ -129,7 +138,8 @@ func checkUpdateIDs(calls []*Event) *Violation {
 			case t.cause != nil && t.value != id:
 				return violation(fmt.Sprintf("two updates produced %d", sum), t.cause, e)
 			}
-			sumOf[id], idOf[sum] = lowerBound{sum, e}, lowerBound{id, e}
+			sumOf[id] = lowerBound{sum, e}
+			idOf[sum] = lowerBound{id, e}
 		}
 	}
 	return nil

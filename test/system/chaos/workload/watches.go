@@ -74,11 +74,13 @@ func (w *watches) write(c *Client) {
 			req.Kind = call.Delete
 		case i == 0:
 		case n < 100:
-			req.Kind, req.Keys = call.SetMany, append(req.Keys, fmt.Sprint(1+i%(watchKeys-1)))
+			req.Kind = call.SetMany
+			req.Keys = append(req.Keys, fmt.Sprint(1+i%(watchKeys-1)))
 		case n < 250:
 			req.Kind = call.SetIfAbsent
 		case n < 400:
-			req.Kind, req.OldVersion = call.SetIfVersion, versions[i]
+			req.Kind = call.SetIfVersion
+			req.OldVersion = versions[i]
 		}
 		if e := c.DoOnAny(req); e != nil {
 			versions[i] = e.Result.Version
@@ -89,8 +91,11 @@ func (w *watches) write(c *Client) {
 // collect fetches a watcher's new batches from a node.
 func (w *watches) collect(c *Client, node string, watcher int, req call.Call) *Event {
 	r := w.cursors[watcher][node]
-	req.Kind, req.Map, req.Keys = call.Watch, watchMap, watchers[watcher].keys
-	req.Value, req.OldVersion = int64(watcher), uint64(r.batches)
+	req.Kind = call.Watch
+	req.Map = watchMap
+	req.Keys = watchers[watcher].keys
+	req.Value = int64(watcher)
+	req.OldVersion = uint64(r.batches)
 	e := c.Do(node, req)
 	if e != nil && e.Result.Process != r.process && r.batches > 0 { // the node has restarted, so start over
 		w.cursors[watcher][node] = cursor{}
@@ -166,7 +171,8 @@ func (w *watches) Check(_ *Run, calls []*Event) *Violation {
 }
 
 func segmentsOf(calls []*Event) (all []*segment, _ *Violation) {
-	batches, last := map[processKey]uint64{}, map[processKey]*segment{}
+	batches := map[processKey]uint64{}
+	last := map[processKey]*segment{}
 	for _, e := range calls {
 		watcher := processKey{e.process(), fmt.Sprint(e.Call.Value)}
 		if e.Call.Kind != call.Watch || e.Call.OldVersion != batches[watcher] {
@@ -190,18 +196,21 @@ func factsOf(calls []*Event, segments []*segment) *watchFacts {
 	f := &watchFacts{map[int64]*Event{}, map[int64]uint64{}, map[string][]int64{}, map[keyValue]imdgo.ChangeKind{}}
 	for _, s := range segments {
 		for _, c := range s.changes {
-			if f.versions[c.Value] = c.Version; c.Kind != imdgo.EntrySet {
+			f.versions[c.Value] = c.Version
+			if c.Kind != imdgo.EntrySet {
 				f.removals[keyValue{c.Key, c.Value}] = c.Kind
 			}
 		}
 	}
 	for _, e := range calls {
 		conditional := e.Call.Kind == call.SetIfAbsent || e.Call.Kind == call.SetIfVersion
-		if !conditional && e.Call.Kind != call.Set && e.Call.Kind != call.SetMany ||
-			e.Result.Outcome == call.Rejected || conditional && e.Result.Outcome == call.Done && !e.Result.Stored {
+		isWrite := conditional || e.Call.Kind == call.Set || e.Call.Kind == call.SetMany
+		conflicted := conditional && e.Result.Outcome == call.Done && !e.Result.Stored
+		if !isWrite || conflicted || e.Result.Outcome == call.Rejected {
 			continue
 		}
-		if f.writes[e.Call.Value] = e; e.Result.Stored {
+		f.writes[e.Call.Value] = e
+		if e.Result.Stored {
 			f.versions[e.Call.Value] = e.Result.Version
 		}
 		for i := 0; f.versions[e.Call.Value] != 0 && i < len(e.Call.Keys); i++ {
@@ -232,7 +241,8 @@ func (f *watchFacts) checkOrder(s *segment) *Violation {
 			return f.violation(s, c, "a watcher received a change that was not made, or not watched")
 		case c.Version != f.versions[c.Value]:
 			return f.violation(s, c, "a write has two versions")
-		case c.Kind == imdgo.EntryEvicted || c.Kind == imdgo.EntryExpired && write.Call.TTL == 0 ||
+		case c.Kind == imdgo.EntryEvicted,
+			c.Kind == imdgo.EntryExpired && write.Call.TTL == 0,
 			c.Kind != imdgo.EntrySet && c.Kind != f.removals[keyValue{c.Key, c.Value}]:
 			return f.violation(s, c, "a removal has the wrong reason")
 		case c.Kind != imdgo.EntrySet:
@@ -253,7 +263,9 @@ func (f *watchFacts) checkGaps(s *segment) *Violation {
 	got := map[keyValue]bool{}
 	for _, c := range s.changes {
 		if c.Kind == imdgo.EntrySet {
-			first, last, got[keyValue{c.Key, c.Value}] = cmp.Or(first, c), c, true
+			first = cmp.Or(first, c)
+			last = c
+			got[keyValue{c.Key, c.Value}] = true
 		}
 	}
 	for key, values := range f.stored {
@@ -277,10 +289,12 @@ func (f *watchFacts) checkKeys(s *segment) *Violation {
 	previous := map[string]call.Change{}
 	for _, c := range s.changes {
 		before, known := previous[c.Key]
-		if previous[c.Key] = c; !known || f.writes[c.Value] == nil {
+		previous[c.Key] = c
+		if !known || f.writes[c.Value] == nil {
 			continue
 		}
-		req, existed := f.writes[c.Value].Call, before.Kind == imdgo.EntrySet
+		req := f.writes[c.Value].Call
+		existed := before.Kind == imdgo.EntrySet
 		conditional := req.Kind == call.SetIfAbsent || req.Kind == call.SetIfVersion
 		switch {
 		case c.Kind != imdgo.EntrySet:
@@ -289,7 +303,8 @@ func (f *watchFacts) checkKeys(s *segment) *Violation {
 			}
 		case c.Value == before.Value:
 			return f.violation(s, c, "a watcher received a write twice")
-		case existed && (conditional && req.OldVersion == 0 || f.removals[keyValue{c.Key, before.Value}] != 0):
+		case existed && conditional && req.OldVersion == 0,
+			existed && f.removals[keyValue{c.Key, before.Value}] != 0:
 			return f.violation(s, c, "a watcher missed the removal before a write", before.Value)
 		case conditional && req.OldVersion != 0 && (!existed || req.OldVersion != before.Version):
 			return f.violation(s, c, "a write replaced a version other than the watcher's", before.Value)
@@ -301,11 +316,13 @@ func (f *watchFacts) checkKeys(s *segment) *Violation {
 // checkMirrors checks that the watchers' mirrors equaled the map in the last comparison that Finish made on each
 // node.
 func checkMirrors(calls []*Event) *Violation {
-	snapshots, wrong := map[string]*Event{}, map[string]*Event{}
+	snapshots := map[string]*Event{}
+	wrong := map[string]*Event{}
 	for _, e := range calls {
 		switch all := snapshots[e.Node]; {
 		case e.Call.Kind == call.Snapshot:
-			snapshots[e.Node], wrong[e.Node] = e, nil
+			snapshots[e.Node] = e
+			wrong[e.Node] = nil
 		case all != nil && all.Result.Outcome == call.Done && e.Result.Outcome != call.Unknown && !mirrors(e, all):
 			wrong[e.Node] = e
 		}

@@ -301,10 +301,12 @@ func (c *Client) Do(node string, req call.Call) *Event {
 	}
 	e := &Event{Call: req, Client: c.id, Node: node, From: time.Since(run.Start), StartSeq: run.seq.Add(1)}
 	var running bool
-	if e.Result, running = run.Cluster.Do(node, &e.Call); !running {
+	e.Result, running = run.Cluster.Do(node, &e.Call)
+	if !running {
 		return nil
 	}
-	e.EndSeq, e.To = run.seq.Add(1), time.Since(run.Start)
+	e.EndSeq = run.seq.Add(1)
+	e.To = time.Since(run.Start)
 	run.calls.Add(1)
 	run.addToTrace(e)
 	c.recorder.mu.Lock()

@@ -20,7 +20,9 @@ import (
 )
 
 func main() {
-	addr, members, dir := flag.String("addr", "", ""), flag.String("members", "", ""), flag.String("dir", "", "")
+	addr := flag.String("addr", "", "")
+	members := flag.String("members", "", "")
+	dir := flag.String("dir", "", "")
 	flag.Parse()
 	cache, err := imdgo.New(imdgo.WithBindAddr(*addr), imdgo.WithMembers(strings.Split(*members, ",")...),
 		imdgo.WithInsecure(), imdgo.WithMemoryBytes(64<<20), imdgo.WithDataDir(*dir), imdgo.WithTimeout(10*time.Second),
