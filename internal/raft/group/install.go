@@ -3,12 +3,11 @@ package group
 import (
 	"errors"
 	"fmt"
-	"runtime"
+	"io"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -263,69 +262,51 @@ func (m *stateMachine) needsSnapshot() (last protocol.LogPosition, needs bool) {
 	return m.lastPositionLocked(), true
 }
 
-// raftLogStore wraps the log for Raft. It recovers panics, and rejects changes while the state is dropped.
-//
-// Rejecting appends in intercept is not enough. An append can pass that check and then wait while Raft
-// receives a snapshot. If the state is dropped and the transfer fails, Raft processes the append
-// afterwards.
-type raftLogStore struct {
-	logStore
-	fsm                 *stateMachine
-	shouldWithholdEntry func(*raft.Log) bool // if true, GetLog reports the entry as missing
+// errSnapshotTooOld is returned for a snapshot that is less up to date than the local log.
+var errSnapshotTooOld = errors.New("snapshot is older than the local log")
+
+// errStateDropped is returned by operations that need the state while it is dropped.
+var errStateDropped = errors.New("local state was discarded to make room for an incoming snapshot")
+
+// Restore implements raft.FSM. It does not read rc, because the snapshot was already decoded as it arrived,
+// and only replaces the state with the decoded one. Until then, readers see the old state, or an empty one
+// if the old state was discarded to make room.
+func (m *stateMachine) Restore(rc io.ReadCloser) (err error) {
+	defer panics.CatchError(m.onPanic, &err)
+	in, ok := m.storage.snapshots.Received()
+	if !ok {
+		return errors.Join(errors.New("restoring snapshot: no snapshot was received"), rc.Close())
+	}
+	s := in.(*incomingSnapshot) // all builders come from [stateMachine.newSnapshotBuilder]
+	failpoint.At("snapshot received", m.clock.Source)
+	last := m.install(s)
+	m.advanced.Broadcast()
+	m.finishRestore()
+	m.role.logSnapshot(last)
+	return rc.Close()
 }
 
-// IsMonotonic implements raft.MonotonicLogStore.
-func (l raftLogStore) IsMonotonic() bool {
-	defer panics.Catch(l.fsm.onPanic)
-	return l.logStore.IsMonotonic()
+// install replaces the state with a received snapshot, and returns the index of its last command.
+func (m *stateMachine) install(s *incomingSnapshot) (last uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	// Do not use the snapshot's Raft index. An on-disk snapshot may end with one of Raft's internal
+	// entries, which never reach the state machine.
+	last = s.builder.Account().Index
+	m.role.markSeen(m.id, last)
+	m.state.Adopt(s.builder)
+	m.version.since.Store(m.state.Clock())
+	m.lastApplied.Store(last)
+	m.meta = s.meta
+	m.incoming = nil
+	m.stateDropped.Store(false)
+	return last
 }
 
-// GetLog implements raft.LogStore.
-//
-// Raft panics if it cannot read an entry that it must apply, so after a panic in the log, GetLog exits that
-// goroutine. The replication goroutines get an error instead, because others wait for them.
-func (l raftLogStore) GetLog(index uint64, log *raft.Log) (err error) {
-	defer func() {
-		if errors.As(err, new(*panics.Error)) && panics.OnStack("(*Raft).processLogs") {
-			runtime.Goexit()
-		}
-	}()
-	defer panics.CatchError(l.fsm.onPanic, &err)
-	if err = l.logStore.GetLog(index, log); err == nil && l.shouldWithholdEntry(log) {
-		return raft.ErrLogNotFound
+// finishRestore tells the clock and the waiting callers of a restored state, if the replica is the current one.
+func (m *stateMachine) finishRestore() {
+	if m.life.current.Load() {
+		m.role.restoreClock(&m.time, m.state.Clock())
+		m.onRestored()
 	}
-	return err
-}
-
-// StoreLog implements raft.LogStore.
-func (l raftLogStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
-
-// StoreLogs implements raft.LogStore.
-func (l raftLogStore) StoreLogs(logs []*raft.Log) (err error) {
-	defer panics.CatchError(l.fsm.onPanic, &err)
-	if l.fsm.stateDropped.Load() {
-		return errStateDropped
-	}
-	for _, entry := range logs {
-		if entry.Type != raft.LogCommand {
-			continue
-		}
-		if err := l.fsm.dir.RaiseProtocolVersion(command.ProtocolVersionOf(entry.Data)); err != nil {
-			return err
-		}
-	}
-	l.fsm.storage.beginAppend()
-	defer func() { l.fsm.storage.endAppend(err) }()
-	err = l.logStore.StoreLogs(logs)
-	failpoint.At("entries stored", l.fsm.clock.Source)
-	return err
-}
-
-// DeleteRange implements raft.LogStore.
-func (l raftLogStore) DeleteRange(lowest, highest uint64) (err error) {
-	defer panics.CatchError(l.fsm.onPanic, &err)
-	if l.fsm.stateDropped.Load() {
-		return errStateDropped
-	}
-	return l.logStore.DeleteRange(lowest, highest)
 }

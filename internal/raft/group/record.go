@@ -20,19 +20,9 @@ type Record struct {
 	ttl    command.TTL
 }
 
-// Record returns the named record. The name must satisfy [command.IsInternal].
-func (g *Group) Record(name string, ttl command.TTL) *Record {
-	return newRecord(g.State, g.Writes, name, ttl)
-}
-
 func newRecord(state *fsm.Machine, writes *forward.Queue, name string, ttl command.TTL) *Record {
 	target := command.Target{Type: command.NewMapType(uint64(value.String)), Name: name, Declared: true}
 	return &Record{writes: writes, table: state.Table(name), target: target, ttl: ttl}
-}
-
-// Record is [Group.Record] for a record that never expires.
-func (r *Replica) Record(name string) *Record {
-	return newRecord(r.fsm.state, r.writes, name, command.TTL{})
 }
 
 // Watch returns a channel that is signaled when the value may have changed.

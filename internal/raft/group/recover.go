@@ -11,10 +11,6 @@ import (
 // node stops its replica but keeps the state machine. The first replica of the new cluster starts from that
 // state, as if it had installed a snapshot taken at the end of the old log.
 
-// LastPosition returns the position of the last log entry, or that of the last applied entry if it is
-// later, as it is after a snapshot is installed.
-func (r *Replica) LastPosition() protocol.LogPosition { return r.fsm.lastPosition() }
-
 // StopAndKeepState stops the replica and applies the rest of its log, because any of those entries may have
 // been acknowledged. It returns the last log position.
 func (g *Group) StopAndKeepState() (last protocol.LogPosition, err error) {

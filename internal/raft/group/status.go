@@ -61,3 +61,25 @@ func (g *Group) Usage() Usage {
 	defer r.fsm.mu.Unlock()
 	return r.fsm.usageLocked()
 }
+
+// StateBytes returns the memory used by the cache entries, including those of an incoming snapshot.
+func (g *Group) StateBytes() int64 {
+	bytes := g.State.Account().Used
+	if r := g.Replica(); r != nil {
+		r.fsm.mu.Lock()
+		defer r.fsm.mu.Unlock()
+		if in := r.fsm.incoming; in != nil {
+			bytes += in.account.Used
+		}
+	}
+	return bytes
+}
+
+// LogUsage returns how much of the log budget the local replica uses, and whether it may use
+// [memory.Budget.LogReserve].
+func (g *Group) LogUsage() (bytes int64, usesReserve bool) {
+	if r := g.Replica(); r != nil {
+		return r.fsm.logBytes(), r.fsm.usesLogReserve.Load()
+	}
+	return 0, false
+}

@@ -1,32 +1,24 @@
 package group
 
 import (
-	"context"
 	"errors"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
-	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/raft/proposer"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/transport"
-	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
 
-const (
-	// compactRetryInterval is the delay between attempts to compact the log.
-	compactRetryInterval = 20 * time.Millisecond
-	// snapshotStallTimeout is how long a snapshot transfer may make no progress before it is aborted.
-	snapshotStallTimeout = 10 * time.Second
-)
+// snapshotStallTimeout is how long a snapshot transfer may make no progress before it is aborted.
+const snapshotStallTimeout = 10 * time.Second
 
 // errTransferTooSlow aborts a snapshot transfer for which the leader retains too much data.
 var errTransferTooSlow = errors.New("snapshot transfer is too slow for the write rate")
@@ -120,87 +112,6 @@ type snapshotStore interface {
 	Newest() raft.SnapshotMeta
 }
 
-// A compactor runs the task that compacts a log, on request. The [medium] decides whether a compaction is due.
-//
-// Raft's automatic compaction is unsuitable: it counts log entries, of which ten thousand can take gigabytes, and it
-// checks only every two minutes.
-type compactor struct {
-	node    *raftNode
-	life    *lifetime
-	fsm     *stateMachine
-	compact func() (again bool) // one attempt; again requests another
-
-	requested   chan struct{} // holds a pending request
-	running     atomic.Bool   // the task is running
-	forFollower atomic.Bool   // a follower is waiting for a snapshot, so compact regardless of size
-}
-
-func newCompactor(cfg storageConfig, compact func() (again bool)) *compactor {
-	return &compactor{node: cfg.node, life: cfg.life, fsm: cfg.fsm, compact: compact, requested: make(chan struct{}, 1)}
-}
-
-// request wakes the task, and starts it if necessary. It does not block.
-func (c *compactor) request() {
-	wait.Notify(c.requested)
-	if c.running.CompareAndSwap(false, true) {
-		c.life.calls.Go(c.run)
-	}
-}
-
-// run makes attempts to compact the log until no request is pending.
-func (c *compactor) run() {
-	for c.takeRequest(c.life.ctx) {
-		if c.fsm.stateDropped.Load() {
-			wait.Sleep(c.life.ctx, compactRetryInterval)
-			wait.Notify(c.requested) // the state was discarded; retry until a snapshot replaces it
-			continue
-		}
-		again := c.compact()
-		if again {
-			wait.Notify(c.requested)
-		}
-	}
-}
-
-// takeRequest consumes a pending compaction request. If there is none, or if ctx is done, it returns false,
-// and the compaction task must exit.
-func (c *compactor) takeRequest(ctx context.Context) bool {
-	for {
-		select {
-		case <-ctx.Done():
-			return false
-		case <-c.requested:
-			return true
-		default:
-		}
-		c.running.Store(false)
-		if len(c.requested) == 0 || !c.running.CompareAndSwap(false, true) {
-			return false // a concurrent request starts a new task
-		}
-	}
-}
-
-// isUrgent reports whether a snapshot is needed however small the log is: a follower is waiting for one, or the newest
-// one predates a downgrade of the protocol version.
-func (c *compactor) isUrgent() bool { return c.forFollower.Load() || c.fsm.snapshotPredatesDowngrade() }
-
-// compactNow takes a snapshot and compacts the log to half its limit, so that a slightly lagging follower
-// can catch up without a snapshot. If a follower is waiting for a snapshot, compactNow keeps at most half
-// of the current log.
-func (c *compactor) compactNow(log logStore, limit int64) error {
-	config := c.node.raft.ReloadableConfig()
-	config.TrailingLogs = log.TailLen(limit / 2)
-	if c.forFollower.Swap(false) {
-		config.TrailingLogs = min(config.TrailingLogs, log.TailLen(log.Bytes()/2))
-	}
-	if err := c.node.raft.ReloadConfig(config); err != nil {
-		return err
-	}
-	err := c.node.raft.Snapshot().Error()
-	failpoint.At("log compacted", c.fsm.clock.Source)
-	return err
-}
-
 // stableStore wraps a raft.StableStore to recover panics, and to track the current term.
 type stableStore struct {
 	raft.StableStore
@@ -240,23 +151,3 @@ func (s *stableStore) SetUint64(key []byte, n uint64) error {
 	}
 	return err
 }
-
-// A directory is the data directory of a node: a [datadir.Dir], or [noDirectory].
-type directory interface {
-	Path() string
-	Join(transport.Incarnation, transport.ClusterID) error
-	// RaiseProtocolVersion records that the directory contains data in the given protocol version, so that an older
-	// release can tell that it cannot use it. It must be called before any such data is stored.
-	RaiseProtocolVersion(uint8) error
-	RecordFiles() error
-	Watch(context.Context) error
-}
-
-// noDirectory is the directory of a node that keeps everything in memory.
-type noDirectory struct{}
-
-func (noDirectory) Path() string                                          { return "" }
-func (noDirectory) Join(transport.Incarnation, transport.ClusterID) error { return nil }
-func (noDirectory) RaiseProtocolVersion(uint8) error                      { return nil }
-func (noDirectory) RecordFiles() error                                    { return nil }
-func (noDirectory) Watch(context.Context) error                           { return nil }

@@ -61,26 +61,3 @@ func (v *Versions) shouldWithholdEntry(entry *raft.Log) bool {
 	}
 	return v.fsm.life.current.Load() && v.node.IsLeader() // Raft also reads the log while it starts
 }
-
-// versionState records the protocol version changes that a state machine has applied.
-type versionState struct {
-	since          atomic.Int64  // cluster time of the last version change, or a later time if that is unknown
-	downgradeIndex atomic.Uint64 // index of the last log entry that downgraded the version; 0 if none
-}
-
-// onProtocolVersionChange is called after the entry at index changed the state's protocol version.
-func (m *stateMachine) onProtocolVersionChange(index uint64, oldVersion uint8) {
-	if m.version.since.Store(m.state.Clock()); m.state.ProtocolVersion() < oldVersion {
-		if m.version.downgradeIndex.Store(index); m.life.ctx.Err() == nil { // a stopped replica may have no Raft instance
-			m.storage.compactor.request()
-		}
-	}
-}
-
-// snapshotPredatesDowngrade reports whether the protocol version was downgraded after the newest snapshot
-// was taken. A node that runs an older release could not read that snapshot, so a new one is needed. That
-// applies to followers too, because any of them may become the leader.
-func (m *stateMachine) snapshotPredatesDowngrade() bool {
-	index := m.version.downgradeIndex.Load()
-	return index > 0 && m.storage.snapshots.Newest().Index < index
-}

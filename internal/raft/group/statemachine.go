@@ -3,9 +3,11 @@ package group
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -13,7 +15,9 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/memory"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -116,99 +120,6 @@ func (m *stateMachine) applied() protocol.LogPosition {
 	return m.meta.LogPosition
 }
 
-// view returns a consistent view of the state, to be sent to a follower.
-func (m *stateMachine) view() (snapshot.View, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.stateDropped.Load() {
-		return nil, errStateDropped
-	}
-	stateView, err := m.state.View()
-	if err != nil {
-		return nil, err
-	}
-	m.log.Pin(m.meta.Index)
-	v := &outgoingSnapshot{View: stateView, fsm: m, meta: m.meta}
-	m.outgoing.Store(v)
-	m.usesLogReserve.Store(true)
-	return v, nil
-}
-
-// outgoingSnapshot is a view of the state and its log position. While it is open, the log keeps the entries
-// after that position.
-type outgoingSnapshot struct {
-	*fsm.View
-	fsm  *stateMachine
-	meta stateMeta
-}
-
-// Meta implements snapshot.View.
-func (v *outgoingSnapshot) Meta() (index, term uint64, configuration raft.Configuration, configurationIndex uint64) {
-	return v.meta.Index, v.meta.Term, v.meta.configuration.Clone(), v.meta.configurationIndex
-}
-
-// Abort implements snapshot.View. It releases the retained values immediately, because the sending
-// goroutine may stay blocked on its connection for a long time.
-func (v *outgoingSnapshot) Abort(err error) {
-	v.View.Abort(err)
-	v.finish()
-}
-
-// Close implements snapshot.View.
-func (v *outgoingSnapshot) Close() {
-	v.View.Close()
-	v.finish()
-}
-
-func (v *outgoingSnapshot) finish() {
-	v.fsm.mu.Lock()
-	defer v.fsm.mu.Unlock()
-	if v.fsm.outgoing.Load() == v {
-		v.fsm.finishTransfer()
-	}
-}
-
-// finishTransfer forgets the outgoing snapshot and unpins the log. The caller must hold m.mu.
-func (m *stateMachine) finishTransfer() {
-	if m.outgoing.Swap(nil) != nil {
-		m.log.Unpin()
-		m.storage.compactor.request() // which releases the log reserve
-	}
-}
-
-// releaseLogReserve ends the use of [memory.Budget.LogReserve], unless a snapshot is being sent.
-func (m *stateMachine) releaseLogReserve() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.usesLogReserve.Load() && m.currentTransfer() == nil {
-		m.usesLogReserve.Store(false)
-		m.keepWithinBudget() // watchers and views of maps may have used the reserve too
-	}
-}
-
-// logAbortedTransfer reports that a snapshot transfer was aborted, because it retained the given number of bytes.
-func (m *stateMachine) logAbortedTransfer(retained int64) {
-	m.logger.Warn("aborted snapshot transfer", "event", "snapshot_transfer_aborted",
-		"bytes", retained, "error", errTransferTooSlow)
-}
-
-// currentTransfer returns the snapshot being sent, or nil.
-func (m *stateMachine) currentTransfer() *outgoingSnapshot { return m.outgoing.Load() }
-
-// retainedBytes returns the size of the overwritten values that the outgoing snapshot retains.
-func (m *stateMachine) retainedBytes() int64 {
-	if v := m.currentTransfer(); v != nil {
-		return v.RetainedBytes()
-	}
-	return 0
-}
-
-// errSnapshotTooOld is returned for a snapshot that is less up to date than the local log.
-var errSnapshotTooOld = errors.New("snapshot is older than the local log")
-
-// errStateDropped is returned by operations that need the state while it is dropped.
-var errStateDropped = errors.New("local state was discarded to make room for an incoming snapshot")
-
 // hasApplied reports whether the state includes the command at index. It takes no lock.
 func (m *stateMachine) hasApplied(index uint64) bool {
 	return !m.stateDropped.Load() && m.lastApplied.Load() >= index
@@ -243,4 +154,98 @@ func (m *stateMachine) continueAt(at protocol.LogPosition, voters raft.Configura
 	m.meta = stateMeta{LogPosition: at, configuration: voters, configurationIndex: at.Index}
 	m.lastApplied.Store(m.state.Account().Index)
 	return errors.Join(snapshot.Persist(sink, nil), m.storage.stable.SetUint64([]byte(logstore.TermKey), at.Term))
+}
+
+// Apply implements raft.FSM. It cannot return an error to Raft, so after the first failure it fails the
+// replica and ignores all later entries.
+func (m *stateMachine) Apply(log *raft.Log) any {
+	defer panics.Catch(m.onPanic)
+	if m.applyFailed {
+		return nil
+	}
+	m.storage.awaitApplyMemory(len(log.Data))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.stateDropped.Load() {
+		return nil // the state was discarded for a snapshot that includes this entry; see dropStateIfNeeded
+	}
+	m.role.markSeen(m.id, log.Index)
+	m.applyFailed = true // cleared below, unless Apply panics or fails
+	start, version := time.Now(), m.state.ProtocolVersion()
+	err := m.state.Apply(log.Index, log.Data)
+	m.metrics.Applies.Add(time.Since(start), 1)
+	if err != nil {
+		m.life.fail(err)
+		return nil
+	}
+	m.applyFailed = false
+	if m.state.ProtocolVersion() != version {
+		m.onProtocolVersionChange(log.Index, version)
+	}
+	failpoint.At("entry applied", m.clock.Source)
+	m.meta.Index, m.meta.Term, m.snapshotTooOld = log.Index, log.Term, false
+	m.lastApplied.Store(log.Index)
+	m.role.setClock(&m.time, m.state.Clock(), m.meta.LogPosition)
+	m.dropStateIfNeeded(0) // after setClock, which needs the timestamp that is stored in the state
+	m.keepWithinBudget()
+	m.advanced.Broadcast()
+	return nil
+}
+
+// StoreConfiguration implements raft.ConfigurationStore. It advances the state's log position to the
+// configuration entry. Raft treats that entry as applied and may compact the log up to it, so snapshots
+// must include it. Raft does not pass the entry's term, so StoreConfiguration reads it from the log.
+func (m *stateMachine) StoreConfiguration(index uint64, configuration raft.Configuration) {
+	defer panics.Catch(m.onPanic)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.stateDropped.Load() {
+		return // the incoming snapshot includes the configuration
+	}
+	var entry raft.Log
+	if err := m.log.GetLog(index, &entry); err != nil {
+		m.applyFailed = true
+		m.life.fail(fmt.Errorf("reading configuration entry %d: %w", index, err))
+		return
+	}
+	m.meta = stateMeta{
+		LogPosition:        protocol.LogPosition{Index: index, Term: entry.Term},
+		configuration:      configuration.Clone(),
+		configurationIndex: index,
+	}
+	m.onReconfigured()
+}
+
+// Snapshot implements raft.FSM.
+func (m *stateMachine) Snapshot() (taken raft.FSMSnapshot, err error) {
+	defer panics.CatchError(m.onPanic, &err)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.stateDropped.Load() {
+		return nil, errStateDropped
+	}
+	return m.storage.takeSnapshot()
+}
+
+// versionState records the protocol version changes that a state machine has applied.
+type versionState struct {
+	since          atomic.Int64  // cluster time of the last version change, or a later time if that is unknown
+	downgradeIndex atomic.Uint64 // index of the last log entry that downgraded the version; 0 if none
+}
+
+// onProtocolVersionChange is called after the entry at index changed the state's protocol version.
+func (m *stateMachine) onProtocolVersionChange(index uint64, oldVersion uint8) {
+	if m.version.since.Store(m.state.Clock()); m.state.ProtocolVersion() < oldVersion {
+		if m.version.downgradeIndex.Store(index); m.life.ctx.Err() == nil { // a stopped replica may have no Raft instance
+			m.storage.compactor.request()
+		}
+	}
+}
+
+// snapshotPredatesDowngrade reports whether the protocol version was downgraded after the newest snapshot
+// was taken. A node that runs an older release could not read that snapshot, so a new one is needed. That
+// applies to followers too, because any of them may become the leader.
+func (m *stateMachine) snapshotPredatesDowngrade() bool {
+	index := m.version.downgradeIndex.Load()
+	return index > 0 && m.storage.snapshots.Newest().Index < index
 }

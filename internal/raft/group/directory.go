@@ -1,6 +1,7 @@
 package group
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -13,8 +14,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
-
-// This file has the functions that create or inspect the directory of a replica that is not running.
 
 // sealedFile is the name of the empty file that marks a replica as sealed.
 const sealedFile = "stopped"
@@ -55,3 +54,23 @@ func IsIncomplete(err error) bool {
 	return isCorrupt(err) || errors.Is(err, ErrNoReplica) || errors.Is(err, errStateDropped) ||
 		errors.Is(err, raft.ErrLogNotFound)
 }
+
+// A directory is the data directory of a node: a [datadir.Dir], or [noDirectory].
+type directory interface {
+	Path() string
+	Join(transport.Incarnation, transport.ClusterID) error
+	// RaiseProtocolVersion records that the directory contains data in the given protocol version, so that an older
+	// release can tell that it cannot use it. It must be called before any such data is stored.
+	RaiseProtocolVersion(uint8) error
+	RecordFiles() error
+	Watch(context.Context) error
+}
+
+// noDirectory is the directory of a node that keeps everything in memory.
+type noDirectory struct{}
+
+func (noDirectory) Path() string                                          { return "" }
+func (noDirectory) Join(transport.Incarnation, transport.ClusterID) error { return nil }
+func (noDirectory) RaiseProtocolVersion(uint8) error                      { return nil }
+func (noDirectory) RecordFiles() error                                    { return nil }
+func (noDirectory) Watch(context.Context) error                           { return nil }

@@ -93,44 +93,6 @@ func (m *stateMachine) keepWithinBudget() {
 	}
 }
 
-// Budget returns the current memory budget.
-func (g *Group) Budget() memory.Budget { return g.limits.Budget() }
-
-// SetBudget replaces the memory budget. The new limit for cache entries takes effect once the leader has
-// committed it to the Raft log.
-func (g *Group) SetBudget(b memory.Budget) {
-	g.limits.budget.Store(&b)
-	g.State.Balancer.SetLocalShare(b.Local)
-	g.State.Balancer.LendFreeMemory(b.Entries)
-	g.State.Balancer.LimitChanges(b.MaxChanges())
-	if r := g.Replica(); r != nil {
-		r.storage.log.SetLimit(b.LogLimit)
-		r.storage.compactor.request()
-	}
-}
-
-// StateBytes returns the memory used by the cache entries, including those of an incoming snapshot.
-func (g *Group) StateBytes() int64 {
-	bytes := g.State.Account().Used
-	if r := g.Replica(); r != nil {
-		r.fsm.mu.Lock()
-		defer r.fsm.mu.Unlock()
-		if in := r.fsm.incoming; in != nil {
-			bytes += in.account.Used
-		}
-	}
-	return bytes
-}
-
-// LogUsage returns how much of the log budget the local replica uses, and whether it may use
-// [memory.Budget.LogReserve].
-func (g *Group) LogUsage() (bytes int64, usesReserve bool) {
-	if r := g.Replica(); r != nil {
-		return r.fsm.logBytes(), r.fsm.usesLogReserve.Load()
-	}
-	return 0, false
-}
-
 // logBytes returns the memory used by an in-memory log and by the overwritten values that a snapshot
 // transfer retains. It takes no lock that Apply holds.
 func (m *stateMachine) logBytes() int64 {
