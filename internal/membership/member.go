@@ -131,7 +131,7 @@ func New(cfg Config, metadata *group.Replica) *Member {
 		DeadTimeout:     cfg.DeadTimeout,
 		UncleanRecovery: cfg.UncleanRecovery,
 	})}
-	m := &Member{local: l, metadataWatch: &failover.Group{Replica: metadata}, leaderChanged: make(chan struct{}, 1)}
+	m := &Member{local: l, metadataWatch: failover.NewMetadata(metadata), leaderChanged: make(chan struct{}, 1)}
 	m.peers = &peers{local: l, handle: m.handle}
 	m.clock = clocksync.New(metadata, m.peers, cfg.Now, cfg.Log)
 	m.detector = failover.New(failover.Config{

@@ -122,11 +122,9 @@ func (g *Group) rank() (rank int) {
 
 // Campaign starts an election with this node as the candidate, unless it is ineligible to lead the group.
 func (d *Detector) Campaign(ctx context.Context, g *Group) {
-	if g.IsMetadata() && d.cfg.LeaderIneligible() { // a partition group may have no other possible leader
+	mayCampaign := g.role.prepareCampaign(ctx, d, g)
+	if !mayCampaign {
 		return
-	}
-	if !g.IsMetadata() && !g.IsFollower() { // a defeated candidate would otherwise wait for Raft's timer
-		_ = g.StepDown(ctx) // Campaign returns the same error
 	}
 	if err := g.Campaign(ctx); err != nil {
 		d.cfg.Log.Debug("failed to campaign", "group", g.Number(), "error", err)

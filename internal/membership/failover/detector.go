@@ -80,6 +80,7 @@ func New(cfg Config) *Detector {
 // A Group is a Raft group whose leader the detector watches.
 type Group struct {
 	*group.Replica
+	role              role
 	rejectedCandidate atomic.Bool // this node rejected a candidate with an older log
 	// replacingLeader is set while replaceLeader runs. During that time, only replaceLeader accesses the next four
 	// fields. At all other times, only Run does.
@@ -158,27 +159,25 @@ func (d *Detector) checkLeader(ctx context.Context, g *Group) time.Duration {
 	isUndisputed := known && !rejected
 	switch {
 	case known && g.Leads(leader.Incarnation):
-		return d.checkQuorum(ctx, g)
-	case isUndisputed && g.HasState() && g.isTwoVoterPartition():
+		return g.role.checkQuorum(ctx, d, g)
+	case isUndisputed && g.HasState() && g.role.isLeaderIrreplaceable(g):
 		return time.Hour
 	case known:
 		if failpoint.At("leader checked", g.Clock().Source) {
 			d.Campaign(ctx, g) // test that an unnecessary election is harmless
 		}
-		d.requestMissingState(ctx, g, leader)
+		g.role.requestMissingState(ctx, d, g, leader)
 		lost = leaderLoss{leader: leader.ID()}
 		if _, connected := d.cfg.Pool.FramesReceived(leader.Addr); connected == leader.Incarnation {
-			silence := d.leaderSilence(ctx, g, lost.leader)
+			silence := g.role.leaderSilence(ctx, d, g, lost.leader)
 			remaining := max(leaderSilenceTimeout-silence, time.Until(g.lastElection.Add(g.backoff)))
 			if remaining > 0 {
 				return remaining
 			}
 		}
 	case rejected:
-	case g.IsMetadata():
-		return time.Hour // Raft's own election timer is short enough in this group
 	default:
-		if remaining := time.Until(g.lastElection.Add(minElectionBackoff)); remaining > 0 {
+		if remaining := g.role.untilElection(g); remaining > 0 {
 			return remaining
 		}
 	}

@@ -25,7 +25,7 @@ const initialElectionBackoff = 20 * time.Millisecond
 // NewPartition returns the Group for r, a replica of a partition group. firstCandidate is set if this node is about
 // to campaign. The other voters hold back, to avoid a split vote.
 func NewPartition(r *group.Replica, firstCandidate bool) *Group {
-	g := &Group{Replica: r, lastElection: time.Now()}
+	g := &Group{Replica: r, role: partitionRole{}, lastElection: time.Now()}
 	if firstCandidate {
 		// Backdate the last election, so that this node retries after only initialElectionBackoff.
 		g.lastElection = g.lastElection.Add(initialElectionBackoff - minElectionBackoff)
@@ -33,21 +33,65 @@ func NewPartition(r *group.Replica, firstCandidate bool) *Group {
 	return g
 }
 
-// isTwoVoterPartition reports whether g is a partition group with at most two voters. Neither voter can win an election
-// without the other, so probing a silent leader is pointless. Instead, the metadata leader replaces the
-// group with a new one (the partition's next epoch).
-func (g *Group) isTwoVoterPartition() bool { return !g.IsMetadata() && g.Servers().CountVoters() <= 2 }
+// partitionRole is the [role] of a partition group, in which the detector replaces Raft's timers.
+type partitionRole struct{}
 
-// requestMissingState requests a snapshot for a partition replica without state. Package membership does the same
-// for the metadata group.
-func (d *Detector) requestMissingState(ctx context.Context, g *Group, leader forward.Leader) {
-	if g.IsMetadata() || g.HasState() || g.requestingSnapshot.Swap(true) {
+// checkQuorum makes the leader step down if it cannot reach a majority.
+func (p partitionRole) checkQuorum(ctx context.Context, d *Detector, g *Group) time.Duration {
+	interval := pingInterval
+	limit := quorumLossTimeout
+	// Check two-voter groups less often: there are many, and the metadata leader detects dead nodes anyway.
+	if p.isLeaderIrreplaceable(g) {
+		interval = 4 * pingInterval
+		limit = 2 * quorumLossTimeout
+	}
+	voters := g.Servers().Voters()
+	alive := 0
+	for _, id := range voters {
+		if id == g.ID() || d.silence(ctx, id) < limit {
+			alive++
+		}
+	}
+	if alive < quorum.Majority(len(voters)) && g.StepDown(ctx) == nil {
+		d.cfg.Log.Warn("stepped down as partition leader after losing the quorum",
+			"event", "leader_stepped_down", "group", g.Number())
+	}
+	return interval
+}
+
+// isLeaderIrreplaceable reports whether g has at most two voters. Neither voter can win an election without the other,
+// so probing a silent leader is pointless. Instead, the metadata leader replaces the group with a new one (the
+// partition's next epoch).
+func (partitionRole) isLeaderIrreplaceable(g *Group) bool { return g.Servers().CountVoters() <= 2 }
+
+func (partitionRole) leaderSilence(ctx context.Context, d *Detector, _ *Group, leader transport.NodeID) time.Duration {
+	return d.silence(ctx, leader)
+}
+
+func (partitionRole) requestMissingState(ctx context.Context, d *Detector, g *Group, leader forward.Leader) {
+	if g.HasState() {
+		return
+	}
+	wasRequesting := g.requestingSnapshot.Swap(true)
+	if wasRequesting {
 		return
 	}
 	d.tasks.Go(func() {
 		defer g.requestingSnapshot.Store(false)
 		d.cfg.Peers.RequestState(ctx, g.Replica, leader.Addr)
 	})
+}
+
+func (partitionRole) untilElection(g *Group) time.Duration {
+	return time.Until(g.lastElection.Add(minElectionBackoff))
+}
+
+// prepareCampaign always allows the campaign, because the group may have no other possible leader.
+func (partitionRole) prepareCampaign(ctx context.Context, _ *Detector, g *Group) bool {
+	if !g.IsFollower() { // a defeated candidate would otherwise wait for Raft's timer
+		_ = g.StepDown(ctx) // Campaign returns the same error
+	}
+	return true
 }
 
 // peerActivityTTL is how long the activity of a node is kept after its last check.
@@ -58,14 +102,6 @@ type peerActivity struct {
 	frames    uint64    // frames received from the node
 	lastFrame time.Time // when frames last changed
 	lastCheck time.Time // when frames was last read
-}
-
-// leaderSilence returns how long a group's leader has been silent.
-func (d *Detector) leaderSilence(ctx context.Context, g *Group, leader transport.NodeID) time.Duration {
-	if g.IsMetadata() {
-		return g.SinceContact()
-	}
-	return d.silence(ctx, leader)
 }
 
 // silence returns how long a node has been silent. It pings the node if nothing has
@@ -95,31 +131,4 @@ func (d *Detector) silence(ctx context.Context, id transport.NodeID) time.Durati
 		})
 	}
 	return time.Since(p.lastFrame)
-}
-
-// checkQuorum makes the leader of a partition group step down if it cannot reach a majority, and returns
-// the time until the next check. The metadata group relies on Raft's timers for this.
-func (d *Detector) checkQuorum(ctx context.Context, g *Group) time.Duration {
-	if g.IsMetadata() {
-		return time.Hour
-	}
-	interval := pingInterval
-	limit := quorumLossTimeout
-	// Check two-voter groups less often: there are many, and the metadata leader detects dead nodes anyway.
-	if g.isTwoVoterPartition() {
-		interval = 4 * pingInterval
-		limit = 2 * quorumLossTimeout
-	}
-	voters := g.Servers().Voters()
-	alive := 0
-	for _, id := range voters {
-		if id == g.ID() || d.silence(ctx, id) < limit {
-			alive++
-		}
-	}
-	if alive < quorum.Majority(len(voters)) && g.StepDown(ctx) == nil {
-		d.cfg.Log.Warn("stepped down as partition leader after losing the quorum",
-			"event", "leader_stepped_down", "group", g.Number())
-	}
-	return interval
 }
