@@ -30,7 +30,7 @@ type Monitor struct {
 
 // Stats describes the current state of a node.
 type Stats struct {
-	group.Role
+	group.RaftStatus
 	group.Usage
 	// LostQuorum lists the missing voters if no leader can be elected without them, and is nil otherwise.
 	LostQuorum *membership.LostQuorum
@@ -51,10 +51,10 @@ func (s Stats) IsCandidate() bool { return s.State == raft.Candidate }
 // collects them.
 func (m *Monitor) Stats() Stats {
 	for {
-		before := m.metadata.Role()
+		before := m.metadata.RaftStatus()
 		usage := m.metadata.Usage()
-		if m.metadata.Role() == before {
-			s := Stats{Role: before, Usage: usage}
+		if m.metadata.RaftStatus() == before {
+			s := Stats{RaftStatus: before, Usage: usage}
 			if m.partitions.All() != nil {
 				m.addPartitions(&s)
 			}

@@ -7,8 +7,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// Role describes a node's current role in its cluster.
-type Role struct {
+// RaftStatus describes a node's current part in its cluster.
+type RaftStatus struct {
 	ID       string // this node's node ID; empty between incarnations and after shutdown
 	Leader   string // the leader's node ID; empty if unknown
 	Term     uint64
@@ -17,23 +17,23 @@ type Role struct {
 	Suffrage raft.ServerSuffrage // valid only if Member is set
 }
 
-// Role returns the node's current role. Right after winning an election, Raft does not name a leader yet,
-// so Role fills in this node.
-func (g *Group) Role() Role {
+// RaftStatus returns the node's current status. Right after winning an election, Raft does not name a leader yet,
+// so RaftStatus fills in this node.
+func (g *Group) RaftStatus() RaftStatus {
 	r := g.Replica()
 	if r == nil {
-		return Role{}
+		return RaftStatus{}
 	}
-	role := Role{ID: string(r.ID()), Term: r.currentTerm(), State: r.raft.State()}
+	status := RaftStatus{ID: string(r.ID()), Term: r.currentTerm(), State: r.raft.State()}
 	leader, _ := r.raft.LeaderWithID()
-	role.Leader = string(leader)
-	role.Suffrage, role.Member = r.Suffrage()
+	status.Leader = string(leader)
+	status.Suffrage, status.Member = r.Suffrage()
 	if r.rpc.Superseded() {
-		role.State, role.Leader = raft.Follower, ""
-	} else if role.State == raft.Leader {
-		role.Leader = role.ID
+		status.State, status.Leader = raft.Follower, ""
+	} else if status.State == raft.Leader {
+		status.Leader = status.ID
 	}
-	return role
+	return status
 }
 
 // Checkpoints returns running checksums of the applied log entries, which replicas compare to detect

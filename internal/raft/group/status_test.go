@@ -87,9 +87,9 @@ func (noopMembership) Lead(context.Context)                   {}
 func (noopMembership) FirstVersion() uint64                   { return 0 }
 func (noopMembership) ReportReads(context.Context, []byte)    {}
 
-// Raft enters the leader state before it records the leader's address. Role must name the leader even in
+// Raft enters the leader state before it records the leader's address. RaftStatus must name the leader even in
 // between.
-func TestRoleOfLeaderNamesItself(t *testing.T) {
+func TestStatusOfLeaderNamesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := NewMetadata(MetadataConfig{
 			Config: Config{
@@ -115,13 +115,13 @@ func TestRoleOfLeaderNamesItself(t *testing.T) {
 		r.Run(noopMembership{})
 		leaderCalls, calls := 0, 0
 		observer := raft.NewObserver(nil, false, func(*raft.Observation) bool { // Raft waits until this returns
-			role := g.Role()
+			status := g.RaftStatus()
 			calls++
-			if role.State == raft.Leader {
+			if status.State == raft.Leader {
 				leaderCalls++
 			}
-			if (role.State == raft.Leader) != (role.Leader == role.ID) {
-				t.Errorf("state %v is inconsistent with leader %q: %+v", role.State, role.Leader, role)
+			if (status.State == raft.Leader) != (status.Leader == status.ID) {
+				t.Errorf("state %v is inconsistent with leader %q: %+v", status.State, status.Leader, status)
 			}
 			return false
 		})
@@ -154,9 +154,9 @@ func TestRoleOfLeaderNamesItself(t *testing.T) {
 		if term := strconv.FormatUint(r.currentTerm(), 10); term != r.raft.Stats()["term"] || term < "3" {
 			t.Errorf("the current term is %s, want Raft's term %s", term, r.raft.Stats()["term"])
 		}
-		if role := g.Role(); role.State != raft.Leader || leaderCalls == 0 || calls == leaderCalls {
-			t.Errorf("node led in %d of %d calls, last role %+v; want it to become the leader", leaderCalls, calls,
-				role)
+		if status := g.RaftStatus(); status.State != raft.Leader || leaderCalls == 0 || calls == leaderCalls {
+			t.Errorf("node led in %d of %d calls, last status %+v; want it to become the leader", leaderCalls, calls,
+				status)
 		}
 	})
 }
