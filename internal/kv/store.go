@@ -72,6 +72,7 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 		}
 		return nil, errs.Wrap("starting imdgo", "", err)
 	}
+	s.node = n
 	s.invalidations = invalidation.NewManager(invalidation.Config{
 		Node:       n,
 		Memory:     pendingMemory{n},
