@@ -34,7 +34,7 @@ func (s *samples) add(count uint32, clock uint64, entries int) uint32 {
 		last := s.buf[s.n-1]
 		s.untilNextSample = max(s.untilNextSample-1, 0)
 		if clock == last.clock ||
-			s.untilNextSample > 0 && clock-last.clock <= (clock-s.buf[0].clock)/samplesPerTurnover {
+			(s.untilNextSample > 0 && clock-last.clock <= (clock-s.buf[0].clock)/samplesPerTurnover) {
 			return count
 		}
 		if count == last.count {

@@ -30,7 +30,8 @@ func slotsFor(n int) int { return bucketSize << bits.Len(uint(max(n-1, 0)/bucket
 func (g *ghosts) fit(minimum int, now uint32) {
 	want := slotsFor(minimum)
 	if len(g.slots) == 0 || len(g.slots) >= 4*want {
-		g.slots, g.shift = make([]uint32, want), 0
+		g.slots = make([]uint32, want)
+		g.shift = 0
 		for want>>g.shift > maxAge {
 			g.shift++
 		}
@@ -69,7 +70,8 @@ func (g *ghosts) bucket(hash uint64) []uint32 {
 // measured, and must not be after now, the current value.
 func (g *ghosts) add(hash uint64, count, now uint32) {
 	current := uint16(now >> g.shift)
-	b, oldest := g.bucket(hash), 0
+	b := g.bucket(hash)
+	oldest := 0
 	for i, slot := range b {
 		if slot == 0 {
 			oldest = i

@@ -11,7 +11,8 @@ type list[E Item[E]] struct {
 func (l *list[E]) push(e E, id queueID) {
 	var none E
 	h := e.Hook()
-	h.prev, h.next = none, l.newest
+	h.prev = none
+	h.next = l.newest
 	h.setQueue(id)
 	h.setOrigin(noQueue)
 	if l.newest == none {
@@ -38,7 +39,8 @@ func (l *list[E]) remove(e E) {
 	} else {
 		h.next.Hook().prev = h.prev
 	}
-	h.prev, h.next = none, none
+	h.prev = none
+	h.next = none
 	h.setQueue(noQueue)
 	l.len--
 	l.cost -= e.Cost()

@@ -25,7 +25,8 @@ type RemoteReads struct {
 func (r *RemoteReads) Fit(entries int) {
 	want := min(max(minSlots, 1<<bits.Len(uint(max(entries-1, 0)))), maxSlots)
 	if want > len(r.slots) || want*4 <= len(r.slots) {
-		r.slots, r.used = make([]uint8, want), 0
+		r.slots = make([]uint8, want)
+		r.used = 0
 	}
 }
 

@@ -164,12 +164,12 @@ func (p *S3FIFO[E]) Oldest() (at uint64, ok bool) {
 		switch {
 		case !hasSmall && !hasMain:
 			return p.oldestTime(&p.victims)
-		case !hasMain || p.smallIsFull() && main >= small:
+		case !hasMain || (p.smallIsFull() && main >= small):
 			return small, true
 		}
 		e := p.main.oldest
 		reads := p.takeReads(e)
-		if n == maxOldestSkips || reads == 0 && !e.Hook().readElsewhere() {
+		if n == maxOldestSkips || (reads == 0 && !e.Hook().readElsewhere()) {
 			return main, true
 		}
 		p.reuse.recordRead(p.entries)
@@ -216,16 +216,19 @@ func (p *S3FIFO[E]) shrinkSmall() {
 // nextVictim returns the next victim, and reinserts the entries that it skips.
 func (p *S3FIFO[E]) nextVictim() E {
 	for n := 0; ; n++ {
-		e, minReads := p.main.oldest, uint32(1)
+		e := p.main.oldest
+		minReads := uint32(1)
 		if p.main.len == 0 || p.smallIsFull() {
-			e, minReads = p.small.oldest, 2
+			e = p.small.oldest
+			minReads = 2
 		}
 		reads := p.takeReads(e)
 		elsewhere := e.Hook().readElsewhere()
 		if reads > 0 || elsewhere {
 			p.reuse.recordRead(p.entries)
 		}
-		if n == maxSkips || reads < minReads && !elsewhere && !p.shouldSpare(e, reads) {
+		cold := reads < minReads && !elsewhere
+		if n == maxSkips || (cold && !p.shouldSpare(e, reads)) {
 			return e
 		}
 		p.reinsert(e, reads)
@@ -242,11 +245,13 @@ func (p *S3FIFO[E]) shouldSpare(e E, reads uint32) bool {
 	if reads == 0 && e.Hook().queue() == smallQueue && !p.reuse.isFrequent() {
 		return false
 	}
-	scaled, total := float64(e.Cost())*float64(p.entries), float64(p.cost())
+	scaled := float64(e.Cost()) * float64(p.entries)
+	total := float64(p.cost())
 	if scaled >= smallEntryRatio*total {
 		return false
 	}
-	if p.evictionChance += max(scaled/total, minEvictionChance); p.evictionChance < 1 {
+	p.evictionChance += max(scaled/total, minEvictionChance)
+	if p.evictionChance < 1 {
 		return true
 	}
 	p.evictionChance--

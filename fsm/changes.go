@@ -123,7 +123,8 @@ func (l *ChangeLog) Close() {
 	defer logs.mu.Unlock()
 	l.drop(len(l.changes.List))
 	isThis := func(other *ChangeLog) bool { return other == l }
-	logs.all, l.table.logs = slices.DeleteFunc(logs.all, isThis), slices.DeleteFunc(l.table.logs, isThis)
+	logs.all = slices.DeleteFunc(logs.all, isThis)
+	l.table.logs = slices.DeleteFunc(l.table.logs, isThis)
 	l.table.balancer.rebalance()
 }
 
@@ -193,7 +194,8 @@ func (s *mapState) record(kind ChangeKind, e *store.Entry, v, displaced *store.V
 			continue
 		}
 		c := Change{Entry: e, Value: v, Kind: kind, cost: uint32(changeSize + v.HeapBytes())}
-		if c.Displaced = displaced; displaced != nil {
+		c.Displaced = displaced
+		if displaced != nil {
 			c.cost += uint32(displaced.HeapBytes())
 		}
 		if kind != Stored {
@@ -216,8 +218,10 @@ func (l *ChangeLog) resync() {
 }
 
 func (l *ChangeLog) markModified() {
-	if logs := l.table.changeLogs; !l.modified {
-		l.modified, l.olderChanges = true, len(l.changes.List)
+	if !l.modified {
+		l.modified = true
+		l.olderChanges = len(l.changes.List)
+		logs := l.table.changeLogs
 		logs.modified = append(logs.modified, l)
 	}
 }
@@ -253,14 +257,18 @@ func (l *ChangeLog) publish() {
 // limit of the change logs.
 func (logs *ChangeLogs) publish() {
 	for _, l := range logs.modified {
-		if l.modified = false; command.IsInternal(l.table.name) {
+		l.modified = false
+		if command.IsInternal(l.table.name) {
 			l.drop(len(l.changes.List))
 		}
 		l.publish()
 	}
 	clear(logs.modified)
 	logs.modified = logs.modified[:0]
-	for logs.bytes > logs.limit+logs.borrowed() && logs.shrink() {
+	for logs.bytes > logs.limit+logs.borrowed() {
+		if !logs.shrink() {
+			break
+		}
 	}
 }
 

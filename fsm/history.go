@@ -52,7 +52,8 @@ func (h *History) keyState(name, key string) KeyState {
 func (h *History) lastChange(name, key []byte) (removed, written uint64, e *store.Entry) {
 	removed = h.state.removals.last(nameHash(name), xxhash.Sum64(key))
 	if s := h.state.maps[string(name)]; s != nil {
-		if e = s.find(key); e != nil {
+		e = s.find(key)
+		if e != nil {
 			written = e.Value().Version()
 		}
 	}
@@ -82,8 +83,9 @@ func (h *History) FirstInvalidation(tags command.Tags, since uint64) (first, now
 }
 
 func (h *History) firstInvalidation(tags command.Tags, since uint64) uint64 {
-	if len(tags) > 0 && (since > h.state.version || since > 0 && since < h.state.removals.firstVersion) {
-		return 1 // since is from another cluster, so assume an invalidation at the earliest version
+	otherCluster := since > h.state.version || (since > 0 && since < h.state.removals.firstVersion)
+	if len(tags) > 0 && otherCluster {
+		return 1 // assume an invalidation at the earliest version
 	}
 	return h.state.tagHistory.First(tags, since)
 }
@@ -123,7 +125,8 @@ func (h *History) Track(name, key string) (Tracking, KeyState) {
 		h.tracker[t.mapHash] = tracked
 	}
 	k := tracked.keys[t.keyHash]
-	if k.refs++; k.refs == 1 {
+	k.refs++
+	if k.refs == 1 {
 		k.removedVersion = h.state.removals.last(t.mapHash, t.keyHash)
 	}
 	tracked.keys[t.keyHash] = k
@@ -139,9 +142,13 @@ func (t Tracking) Stop() {
 	defer t.history.mu.Unlock()
 	tracked := t.history.tracker[t.mapHash]
 	k := tracked.keys[t.keyHash]
-	if k.refs--; k.refs > 0 {
+	k.refs--
+	if k.refs > 0 {
 		tracked.keys[t.keyHash] = k
-	} else if delete(tracked.keys, t.keyHash); len(tracked.keys) == 0 {
+		return
+	}
+	delete(tracked.keys, t.keyHash)
+	if len(tracked.keys) == 0 {
 		delete(t.history.tracker, t.mapHash)
 	}
 }

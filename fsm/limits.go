@@ -65,7 +65,8 @@ func (l *limiter) finishLogEntry() {
 // machine is within its target. It stops after about maxShrinkEntries; later log entries remove the rest.
 func (l *limiter) shrink(s *mapState) {
 	for n := 0; n < maxShrinkEntries && l.needsShrinking(s); n++ {
-		if expired := l.expireNext(s); expired > 0 {
+		expired := l.expireNext(s)
+		if expired > 0 {
 			n += expired - 1
 		} else if !l.victims.evictNext(s, nil) {
 			return
@@ -108,14 +109,22 @@ func (l *limiter) reserve(s *mapState, g growth, overwritten []*store.Entry) com
 		return command.Applied
 	}
 	essential := s.limits.policy == command.Essential
-	if g.writtenBytes > l.state.limit && !essential && l.deferral&command.DeferRejection == 0 ||
-		g.writtenBytes > s.limits.bytes || g.writtenEntries > s.limits.entries {
+	limitIsFinal := !essential && l.deferral&command.DeferRejection == 0
+	tooLargeForMap := g.writtenBytes > s.limits.bytes || g.writtenEntries > s.limits.entries
+	if tooLargeForMap || (limitIsFinal && g.writtenBytes > l.state.limit) {
 		return command.TooLarge // it would not fit even if all other entries were removed
 	}
-	entries, bytes := s.entries.Len(), s.cost
-	for !s.fits(g) && (s.policy == nil || !s.hasShrunkBy(g, entries, bytes)) && l.expireNext(s) > 0 {
+	entries := s.entries.Len()
+	bytes := s.cost
+	for !s.fits(g) && (s.policy == nil || !s.hasShrunkBy(g, entries, bytes)) {
+		if l.expireNext(s) == 0 {
+			break
+		}
 	}
-	for !(l.fits(g) && l.fitsPinnedLimit(s, g)) && l.expireNext(nil) > 0 {
+	for !l.fits(g) || !l.fitsPinnedLimit(s, g) {
+		if l.expireNext(nil) == 0 {
+			break
+		}
 	}
 	if !essential && l.deferIfNeeded(s, g) { // never defer an Essential map: its write may raise the limit
 		return command.Deferred
@@ -130,7 +139,9 @@ func (l *limiter) reserve(s *mapState, g growth, overwritten []*store.Entry) com
 	}
 	for !s.fits(g) && !s.hasShrunkBy(g, entries, bytes) {
 		if !l.victims.evictNext(s, overwritten) {
-			l.byteGrowth.underestimated, s.byteGrowth.underestimated, s.entryGrowth.underestimated = true, true, true
+			l.byteGrowth.underestimated = true
+			s.byteGrowth.underestimated = true
+			s.entryGrowth.underestimated = true
 			return command.Retry
 		}
 	}
@@ -156,14 +167,18 @@ func (l *limiter) fits(g growth) bool {
 // fitsPinnedLimit reports whether the limit on pinned (never evicted) entries allows the growth. That limit
 // is the budget's PinnedLimit, and does not apply to Essential maps.
 func (l *limiter) fitsPinnedLimit(s *mapState, g growth) bool {
-	return g.bytes <= 0 || l.state.budget.PinnedLimit == 0 || s.policy != nil || s.limits.policy == command.Essential ||
-		l.state.pinned+g.bytes <= l.state.budget.PinnedLimit
+	limit := l.state.budget.PinnedLimit
+	if g.bytes <= 0 || limit == 0 {
+		return true
+	}
+	exempt := s.policy != nil || s.limits.policy == command.Essential
+	return exempt || l.state.pinned+g.bytes <= limit
 }
 
 // isFull reports whether an operation cannot succeed even if every evictable entry is evicted.
 func (l *limiter) isFull(s *mapState, g growth) bool {
 	if s.policy == nil {
-		return !s.fits(g) || !l.fitsPinnedLimit(s, g) || g.bytes > 0 && l.state.pinned+g.bytes > l.state.limit
+		return !s.fits(g) || !l.fitsPinnedLimit(s, g) || (g.bytes > 0 && l.state.pinned+g.bytes > l.state.limit)
 	}
 	return g.bytes > 0 && l.state.pinned+g.writtenBytes > l.state.limit
 }
@@ -174,13 +189,18 @@ func (l *limiter) isFull(s *mapState, g growth) bool {
 func (l *limiter) deferIfNeeded(s *mapState, g growth) bool {
 	overLimit := !l.fits(g) && l.deferral&command.DeferRejection != 0
 	overPinnedLimit := !l.fitsPinnedLimit(s, g)
-	if !overLimit && !overPinnedLimit || overPinnedLimit && l.deferral&command.DeferPinned == 0 ||
-		s.policy == nil && !s.fits(g) {
+	if !overLimit && !overPinnedLimit {
+		return false
+	}
+	overFinalPinnedLimit := overPinnedLimit && l.deferral&command.DeferPinned == 0
+	overMapLimit := s.policy == nil && !s.fits(g)
+	if overFinalPinnedLimit || overMapLimit {
 		return false // raising a limit would not help
 	}
 	d := &l.demand
-	if *d = d.current(l.state.clock); d.logIndex != l.logIndex {
-		d.Bytes, d.Pinned, d.logIndex, d.expiry = 0, 0, l.logIndex, 0
+	*d = d.current(l.state.clock)
+	if d.logIndex != l.logIndex {
+		*d = Demand{Since: d.Since, Deferred: d.Deferred, logIndex: l.logIndex}
 	}
 	d.expiry = max(d.expiry, l.state.clock+demandTTL(g.writtenBytes))
 	if overPinnedLimit {

@@ -181,7 +181,10 @@ func (s *mapState) removeExpired(entries []*store.Entry) (removed bool) {
 // overwritten, the entries that the current operation replaces.
 func (s *mapState) evict(key []byte, version uint64, overwritten []*store.Entry) bool {
 	e := s.find(key)
-	if e == nil || s.cleared || s.policy == nil || e.Value().Version() != version || e.IsIn(overwritten) {
+	if e == nil || s.cleared || s.policy == nil {
+		return false
+	}
+	if e.Value().Version() != version || e.IsIn(overwritten) {
 		return false
 	}
 	s.policy.Evict(e)
@@ -231,7 +234,8 @@ func (s *mapState) setPolicy(p command.Policy) {
 	if p == s.limits.policy {
 		return
 	}
-	old, cost := s.policy, s.cost+s.entries.Len()*(policyCost(p)-policyCost(s.limits.policy))
+	old := s.policy
+	cost := s.cost + s.entries.Len()*(policyCost(p)-policyCost(s.limits.policy))
 	s.addCost(-s.cost) // subtract and re-add the cost, since the entries may become pinned or evictable
 	s.limits.policy = p
 	s.policy = s.newPolicy()

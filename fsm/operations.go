@@ -57,7 +57,8 @@ func (x *executor) applyOp(op *command.Op) command.Result {
 		return x.renew(op)
 	}
 	s := x.state.maps[string(op.Map)]
-	if op.Declared && (s == nil || !s.declared) && !x.state.registrations[idOf(op)].isDeclared() {
+	declared := s != nil && s.declared
+	if op.Declared && !declared && !x.state.registrations[idOf(op)].isDeclared() {
 		return command.Result{Code: command.NotDeclared}
 	}
 	if s == nil {
@@ -101,17 +102,21 @@ func (x *executor) set(s *mapState, op *command.Op) command.Result {
 	cost := store.TaggedCost(op.Key, op.Value, op.Tags)
 	g := s.growthOf(e, cost)
 	if !x.limiter.fitsAllLimits(s, g) && s.removeExpired(entryList(e)) {
-		e, g = nil, s.growthOf(nil, cost)
+		e = nil
+		g = s.growthOf(nil, cost)
 	}
-	if code := x.limiter.reserve(s, g, entryList(e)); code != command.Applied {
+	code := x.limiter.reserve(s, g, entryList(e))
+	if code != command.Applied {
 		return command.Result{Code: code}
 	}
 	result := x.state.nextVersion()
 	h := store.Header{Version: result.Version, Format: op.Format}
-	h.Expiry, h.Birth = s.expiryFor(op.TTL), store.BirthAt(x.state.clock)
+	h.Expiry = s.expiryFor(op.TTL)
+	h.Birth = store.BirthAt(x.state.clock)
 	if op.TTL.Keep && x.state.liveValue(e) != nil {
 		old := e.Value()
-		h.Expiry, h.Birth = old.Expiry(), old.Birth()
+		h.Expiry = old.Expiry()
+		h.Birth = old.Birth()
 	}
 	s.put(e, op.Key, op.Value, op.Tags, h)
 	return result
@@ -128,10 +133,12 @@ func (x *executor) increment(s *mapState, op *command.Op) command.Result {
 		case value.Encoding(f.Encoding()) == value.Raw:
 			return command.Result{Code: command.NotInteger}
 		}
-		old, op.Tags = v.Bytes(), v.Tags()
+		old = v.Bytes()
+		op.Tags = v.Tags()
 	}
 	encoded, sum, err := value.Integer(op.Integer).Add(x.buffer[:0], old, op.Delta)
-	if x.buffer = encoded; errors.Is(err, value.ErrOverflow) {
+	x.buffer = encoded
+	if errors.Is(err, value.ErrOverflow) {
 		return command.Result{Code: command.Overflow}
 	} else if err != nil {
 		return command.Result{Code: command.NotInteger}
@@ -171,8 +178,8 @@ func (x *executor) setMany(s *mapState, op *command.Op) command.Result {
 			return
 		}
 		e := s.find(key)
-		if len(overwritten) > 0 && x.state.liveVersion(e) == result.Version && bytes.Equal(e.Value().Bytes(), value) &&
-			bytes.Equal(e.Tags(), tags) {
+		written := len(overwritten) > 0 && x.state.liveVersion(e) == result.Version
+		if written && bytes.Equal(e.Value().Bytes(), value) && bytes.Equal(e.Tags(), tags) {
 			return // already written above; watchers must not see the change twice
 		}
 		put(e, key, value, ttl, tags)
@@ -186,7 +193,8 @@ func (x *executor) setManyIfUnchanged(op *command.Op) command.Result {
 		return x.history.isUnchanged(op, key) && x.history.firstInvalidation(tags, op.TagsSince) == 0
 	})
 	result := command.Result{Code: command.Applied}
-	if op.Kind = command.SetMany; op.Count > 0 { // do not recreate a dropped map for an empty write
+	op.Kind = command.SetMany
+	if op.Count > 0 { // do not recreate a dropped map for an empty write
 		result = x.applyOp(op)
 	}
 	if result.Code == command.Applied {

@@ -180,13 +180,16 @@ func (s *mapState) addVictimsForLimits(v *command.Victims, bytes int64) {
 	if s.limits.unlimited() || s.policy == nil || s.policy.Len() == 0 {
 		return
 	}
-	entries, cost := s.entries.Len()-s.limits.entries, s.cost-s.limits.bytes
+	entries := s.entries.Len() - s.limits.entries
+	cost := s.cost - s.limits.bytes
 	if s.overLimits() {
 		avgCost := s.cost/s.entries.Len() + 1
-		entries, cost = min(entries, maxShrinkEntries), min(cost, maxShrinkEntries*avgCost)
+		entries = min(entries, maxShrinkEntries)
+		cost = min(cost, maxShrinkEntries*avgCost)
 	}
-	if newEntries, newBytes := s.entryGrowth.estimate(bytes), s.byteGrowth.estimate(bytes); bytes > 0 &&
-		!s.byteGrowth.idle() {
+	newEntries := s.entryGrowth.estimate(bytes)
+	newBytes := s.byteGrowth.estimate(bytes)
+	if bytes > 0 && !s.byteGrowth.idle() {
 		entries += newEntries
 		cost += newBytes
 	}
@@ -288,5 +291,7 @@ func (g *growthEstimate) update() {
 		}
 		g.ratio = min(g.ratio, maxRatio)
 	}
-	g.operationBytes, g.actualGrowth, g.underestimated = 0, 0, false
+	g.operationBytes = 0
+	g.actualGrowth = 0
+	g.underestimated = false
 }

@@ -60,7 +60,8 @@ func (r Registration) DeclaredBy(keep func(command.Process) bool) (options comma
 		}
 		for f, o := range p.Options {
 			if o.Valid && p.declaredAt[f] >= last.declaredAt[f] {
-				options[f], last.declaredAt[f] = o, p.declaredAt[f]
+				options[f] = o
+				last.declaredAt[f] = p.declaredAt[f]
 			}
 		}
 	}
@@ -131,7 +132,8 @@ func (reg *Registry) store(id MapID, r Registration) {
 		declared := r.DeclaredBy(func(command.Process) bool { return true })
 		for f := range declared {
 			if declared[f] != r.Declared[f] {
-				r.Overrides[f].Value, r.Overrides[f].Valid = 0, false
+				r.Overrides[f].Value = 0
+				r.Overrides[f].Valid = false
 			}
 		}
 		r.Declared = declared
@@ -141,8 +143,9 @@ func (reg *Registry) store(id MapID, r Registration) {
 	if s != nil {
 		s.setOptions(r)
 	}
+	inUse := len(r.Registrants) > 0 || r.revision != (command.Revision{})
 	reg.update(func() {
-		if len(r.Registrants) > 0 || r.revision != (command.Revision{}) || s != nil && r.HadOptions {
+		if inUse || (s != nil && r.HadOptions) {
 			reg.state.registrations[id] = r
 		} else {
 			delete(reg.state.registrations, id)
@@ -154,7 +157,8 @@ func (reg *Registry) store(id MapID, r Registration) {
 // process in one step, so that the map's options do not change when a node restarts or rejoins with the
 // same options.
 func (reg *Registry) register(op *command.Op) command.Result {
-	id, next := idOf(op), Registrant{Declaration: op.Declaration()}
+	id := idOf(op)
+	next := Registrant{Declaration: op.Declaration()}
 	r := reg.state.registrations[id]
 	var previous Registrant
 	var others []Registrant
@@ -228,7 +232,8 @@ func (reg *Registry) setOptions(op *command.Op) command.Result {
 	id := idOf(op)
 	r := reg.state.registrations[id]
 	if options, at := op.OptionSet(); at.Cluster != r.revision.Cluster || at.Index >= r.revision.Index {
-		r.Declared, r.revision = options, at
+		r.Declared = options
+		r.revision = at
 		reg.store(id, r)
 	}
 	return command.Result{Code: command.Applied}

@@ -116,7 +116,8 @@ func (o *origin) eachLiveRow(clock int64, f func(row)) {
 // restore restores an origin from the n rows of a snapshot record. It ignores rows whose sequence numbers
 // precede firstPending, or follow it by command.MaxWindow or more.
 func (o *origin) restore(firstPending uint64, maxNotAfter int64, n int, rowAt func(int) row) {
-	o.firstPending, o.maxNotAfter = firstPending, maxNotAfter
+	o.firstPending = firstPending
+	o.maxNotAfter = maxNotAfter
 	size := uint64(64)
 	for i := range n {
 		for need := rowAt(i).sequence - firstPending + 1; size < need && size < command.MaxWindow; {

@@ -11,7 +11,8 @@ type retention struct {
 }
 
 func (r *retention) add(bytes int64) {
-	if r.bytes += bytes; r.bytes > r.limit {
+	r.bytes += bytes
+	if r.bytes > r.limit {
 		r.onExceeded()
 	}
 }

@@ -210,10 +210,10 @@ func (b *Builder) readHeader(r []byte) error {
 	}
 	st.target = targetOf(st.budget)
 	b.hasHeader = true
-	if min(st.limit, st.target, st.share()) <= 0 || st.clock < 0 || st.clock > command.MaxTime ||
-		st.version > command.MaxVersion {
-		return malformed("invalid header: memory limit of %d bytes, time %d, version %d",
-			min(st.limit, st.target, st.share()), st.clock, st.version)
+	limit := min(st.limit, st.target, st.share())
+	validTime := st.clock >= 0 && st.clock <= command.MaxTime
+	if limit <= 0 || !validTime || st.version > command.MaxVersion {
+		return malformed("invalid header: memory limit of %d bytes, time %d, version %d", limit, st.clock, st.version)
 	}
 	return nil
 }
@@ -245,18 +245,24 @@ func (b *Builder) readMap(r []byte) error {
 }
 
 func (b *Builder) readEntry(r []byte) error {
-	version, expiry := binary.BigEndian.Uint64(r), int64(binary.BigEndian.Uint64(r[8:]))
-	birth, flags := store.Birth(binary.BigEndian.Uint64(r[16:])), r[24]
-	format, n := command.JoinFormat(flags&^taggedFlag, binary.BigEndian.Uint32(r[25:])), binary.BigEndian.Uint32(r[29:])
+	version := binary.BigEndian.Uint64(r)
+	expiry := int64(binary.BigEndian.Uint64(r[8:]))
+	birth := store.Birth(binary.BigEndian.Uint64(r[16:]))
+	flags := r[24]
+	format := command.JoinFormat(flags&^taggedFlag, binary.BigEndian.Uint32(r[25:]))
+	n := binary.BigEndian.Uint32(r[29:])
 	var tags command.Tags
-	if r = r[33:]; flags&taggedFlag != 0 {
+	r = r[33:]
+	if flags&taggedFlag != 0 {
 		reader := codec.Reader{Rest: r}
-		if tags = command.ReadTags(&reader); reader.Err != nil {
+		tags = command.ReadTags(&reader)
+		if reader.Err != nil {
 			return malformed("invalid entry: %w", reader.Err)
 		}
 		r = reader.Rest
 	}
-	if b.current == nil || n > command.MaxKey || int(n) > len(r) || expiry < 0 || version > b.state.version {
+	validKey := n <= command.MaxKey && int(n) <= len(r)
+	if b.current == nil || !validKey || expiry < 0 || version > b.state.version {
 		return malformed("invalid entry with a key of %d bytes, version %d and expiry %d", n, version, expiry)
 	}
 	if !birth.Valid() || !format.Valid() || len(r[n:]) > command.MaxOp {
@@ -273,8 +279,10 @@ func (b *Builder) readEntry(r []byte) error {
 }
 
 func (b *Builder) readOrigin(r []byte) error {
-	id, o := binary.BigEndian.Uint64(r), new(origin)
-	firstPending, maxNotAfter := binary.BigEndian.Uint64(r[8:]), int64(binary.BigEndian.Uint64(r[16:]))
+	id := binary.BigEndian.Uint64(r)
+	o := new(origin)
+	firstPending := binary.BigEndian.Uint64(r[8:])
+	maxNotAfter := int64(binary.BigEndian.Uint64(r[16:]))
 	r = r[24:]
 	if b.state.origins[id] != nil || len(r)/rowSize > command.MaxWindow {
 		return malformed("invalid or duplicate result table for client %016x (%d results)", id, len(r)/rowSize)
@@ -293,7 +301,8 @@ func (b *Builder) readOrigin(r []byte) error {
 
 func (b *Builder) readRegistration(record []byte) error {
 	c := &codec.Reader{Rest: record}
-	kind, flags := c.Uvarint("map type"), c.Byte("flags")
+	kind := c.Uvarint("map type")
+	flags := c.Byte("flags")
 	id := MapID{string(c.Bytes("map name", command.MaxName)), command.MapType(kind)}
 	r := Registration{HadOptions: flags == 1, revision: command.ReadRevision(c),
 		Declared: command.ReadOptionSet(c), Overrides: command.ReadOptionSet(c)}
@@ -309,7 +318,9 @@ func (b *Builder) readRegistration(record []byte) error {
 	if c.Err != nil {
 		return malformed("registration of map %q: %v", id.Name, c.Err)
 	}
-	if _, ok := b.state.registrations[id]; ok || flags > 1 || n > maxRegistrants || len(c.Rest) > 0 {
+	_, duplicate := b.state.registrations[id]
+	invalid := flags > 1 || n > maxRegistrants || len(c.Rest) > 0
+	if invalid || duplicate {
 		return malformed("invalid or duplicate registration of map %q with %d processes", id.Name, n)
 	}
 	b.state.registrations[id] = r
@@ -319,7 +330,8 @@ func (b *Builder) readRegistration(record []byte) error {
 
 func (b *Builder) readTagHistory(r []byte) error {
 	h := TagHistory{latest: binary.BigEndian.Uint64(r)}
-	if r = r[8:]; h.latest > b.state.version || len(r)/8 > maxTagRecords+maxTagRecords/8 {
+	r = r[8:]
+	if h.latest > b.state.version || len(r)/8 > maxTagRecords+maxTagRecords/8 {
 		return malformed("invalid tag history: %d tags, last version %d", len(r)/8, h.latest)
 	}
 	for r := range slices.Chunk(r, 8) {

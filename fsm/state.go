@@ -135,7 +135,8 @@ func surcharge(version uint8) int64 {
 
 // setBudget sets the budget that applies to all members.
 func (a *memoryAccount) setBudget(b command.Budget) {
-	a.budget, a.target = b, targetOf(b)
+	a.budget = b
+	a.target = targetOf(b)
 	a.adjustLimit()
 }
 

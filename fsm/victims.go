@@ -28,14 +28,16 @@ type runRange struct{ first, last int }
 
 // read decodes the victims that a log entry lists. The decoded lists point into the log entry's buffer.
 func (v *victims) read(maps map[string]*mapState, encoded *command.Victims) error {
-	v.runs, v.next = v.runs[:0], 0
+	v.runs = v.runs[:0]
+	v.next = 0
 	return encoded.Runs(func(name []byte, list command.VictimList) {
 		s := maps[string(name)]
 		if s == nil {
 			return
 		}
 		v.runs = append(v.runs, victimRun{owner: s, list: list})
-		if n := len(v.runs); s.victimRuns.first == 0 {
+		n := len(v.runs)
+		if s.victimRuns.first == 0 {
 			s.victimRuns = runRange{n, n}
 		} else {
 			v.runs[s.victimRuns.last-1].next = n

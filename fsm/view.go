@@ -148,7 +148,8 @@ func (v *View) Walk(yield func(*store.Entry, *store.Value) bool) error {
 	for _, t := range v.maps {
 		for more := true; more; {
 			var err error
-			if batch, more, err = t.read(batch[:0]); err != nil {
+			batch, more, err = t.read(batch[:0])
+			if err != nil {
 				return err
 			}
 			for _, h := range batch {
@@ -286,7 +287,8 @@ func (mv *mapView) write(w *snapshot.Writer) error {
 	var scratch []byte
 	for more := true; more; {
 		var err error
-		if batch, more, err = mv.read(batch[:0]); err != nil {
+		batch, more, err = mv.read(batch[:0])
+		if err != nil {
 			return err
 		}
 		for _, h := range batch {
@@ -322,7 +324,8 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 	// memory for the whole of a transfer.
 	for len(mv.removed) > 0 {
 		e := mv.removed[0]
-		mv.removed[0], mv.removed = nil, mv.removed[1:]
+		mv.removed[0] = nil
+		mv.removed = mv.removed[1:]
 		mv.parent.bytes -= removedCost(e)
 		if take(e) {
 			return batch, true, nil
@@ -336,11 +339,13 @@ func (mv *mapView) read(batch []viewEntry) (_ []viewEntry, more bool, _ error) {
 			if e.Number() > mv.lastNumber {
 				break
 			}
-			if mv.cursor = e.Number(); take(e) {
+			mv.cursor = e.Number()
+			if take(e) {
 				return batch, true, nil
 			}
 		}
-		if mv.cursor = reached; more {
+		mv.cursor = reached
+		if more {
 			return batch, true, nil
 		}
 		mv.cursor = mv.lastNumber
@@ -357,5 +362,6 @@ func (mv *mapView) close() {
 			return r == &mv.mapRetention
 		})
 	}
-	mv.source, mv.removed = nil, nil
+	mv.source = nil
+	mv.removed = nil
 }

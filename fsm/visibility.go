@@ -41,7 +41,8 @@ func (v *Visibility) update() {
 	if behind == v.belowWatermark {
 		return
 	}
-	if v.belowWatermark = behind; !behind {
+	v.belowWatermark = behind
+	if !behind {
 		v.watermark = watermark{}
 	}
 	v.publish()

@@ -61,7 +61,7 @@ func (s *mapState) finish() (more bool) {
 	if s.policy != nil && s.policy.Len() > 0 && s.heapPos == 0 {
 		s.worklist.evictable.Update(s)
 	}
-	return s.entries.Rebuilding() || s.needsShrinking() || !s.limits.unlimited() && !s.byteGrowth.idle()
+	return s.entries.Rebuilding() || s.needsShrinking() || (!s.limits.unlimited() && !s.byteGrowth.idle())
 }
 
 // Before implements [store.HeapItem].
@@ -97,7 +97,8 @@ func (w *worklist) oldestMap() *mapState {
 		}
 		s.oldest, _ = s.policy.Oldest()
 		s.penalty = s.policy.Penalty()
-		if w.evictable.Update(s); w.evictable[0] == s {
+		w.evictable.Update(s)
+		if w.evictable[0] == s {
 			return s
 		}
 	}

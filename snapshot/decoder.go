@@ -107,7 +107,8 @@ func (d *Decoder) readHeader() error {
 	if string(d.frameBuf[:len(magic)]) != magic {
 		return corruptf("stream starts with %q, want %q", d.frameBuf[:len(magic)], magic)
 	}
-	if d.version = d.frameBuf[len(magic)]; d.version < protocol.First {
+	d.version = d.frameBuf[len(magic)]
+	if d.version < protocol.First {
 		return corruptf("invalid protocol version %d", d.version)
 	} else if err := protocol.Check(d.version); err != nil {
 		return fmt.Errorf("reading snapshot: %w", err)
@@ -116,7 +117,8 @@ func (d *Decoder) readHeader() error {
 	if size > 1<<56 {
 		return corruptf("invalid payload size %d", size)
 	}
-	d.remaining, d.sawHeader = int64(size), true
+	d.remaining = int64(size)
+	d.sawHeader = true
 	return nil
 }
 

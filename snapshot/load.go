@@ -44,7 +44,8 @@ func (f *FileStore) Load(log LogRange) (raft.SnapshotMeta, error) {
 		return raft.SnapshotMeta{}, fmt.Errorf("%s: %w", f.dir, err)
 	}
 	for _, meta := range metas {
-		if meta.Index < newestIndex && (log.First == 0 || log.First > meta.Index+1 || log.Last < newestIndex) {
+		logCoversGap := log.First != 0 && log.First <= meta.Index+1 && log.Last >= newestIndex
+		if meta.Index < newestIndex && !logCoversGap {
 			errs = errors.Join(errs, fmt.Errorf("snapshot %s is too old for log entries %d to %d", meta.ID,
 				log.First, log.Last))
 			continue
@@ -60,7 +61,7 @@ func (f *FileStore) Load(log LogRange) (raft.SnapshotMeta, error) {
 		// because the log still holds the entries that they cover.
 		return f.Newest(), f.remove(func(name string) bool {
 			index := indexOf(name)
-			return index > meta.Index || index == meta.Index && name > meta.ID || f.hasMismatchedID(name)
+			return index > meta.Index || (index == meta.Index && name > meta.ID) || f.hasMismatchedID(name)
 		})
 	}
 	if len(metas) > 0 || newestIndex > log.Last || log.First > 1 {

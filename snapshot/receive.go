@@ -87,7 +87,8 @@ func (r *receiver) openReceived(id string) (*raft.SnapshotMeta, io.ReadCloser, b
 	if s == nil || s.meta.ID != id {
 		return nil, nil, false
 	}
-	r.received, r.opened = nil, s.builder
+	r.received = nil
+	r.opened = s.builder
 	return &s.meta, io.NopCloser(strings.NewReader("")), true
 }
 
@@ -159,7 +160,9 @@ func (s *sink) Close() (err error) {
 	s.closed = true
 	s.store.mu.Lock()
 	defer s.store.mu.Unlock()
-	s.store.newest, s.store.writing = s.meta, false // in one step, or a Create in between could remove this snapshot
+	// Change both under one lock, or a Create in between could remove this snapshot.
+	s.store.newest = s.meta
+	s.store.writing = false
 	return nil
 }
 

@@ -66,7 +66,8 @@ func (w *Writer) Record(parts ...[]byte) error {
 	for _, p := range parts {
 		n += len(p)
 	}
-	if w.remaining -= RecordSize(n); w.remaining < 0 {
+	w.remaining -= RecordSize(n)
+	if w.remaining < 0 {
 		return fmt.Errorf("writing snapshot: records exceed declared payload by %d bytes", -w.remaining)
 	}
 	w.scratch = binary.BigEndian.AppendUint32(w.scratch[:0], uint32(n))

@@ -83,7 +83,8 @@ func newBudget(total, local int64, durable bool) Budget {
 	b := Budget{Total: total, Local: local}
 	b.Log = max(total/logDivisor, min(minLogBudget, (total-b.Local)/2))
 	b.Entries = total - b.Local - b.Log
-	b.Capacity, b.LogLimit = b.Entries, logLimit(b.Log)
+	b.Capacity = b.Entries
+	b.LogLimit = logLimit(b.Log)
 	if durable {
 		// Each snapshot writes the whole state to disk, so let the log grow to the size of the state
 		// between snapshots.
@@ -102,13 +103,15 @@ func SplitBudget(total, partitioned int64, durable bool) (replicated, partitions
 	local := localBudget(total)
 	partitions = newBudget(partitioned, int64(float64(local)*float64(partitioned)/float64(max(total, 1))), false)
 	replicated = newBudget(total-partitioned, local-partitions.Local, durable)
-	replicated.Total, partitions.Total = total, total
+	replicated.Total = total
+	partitions.Total = total
 	replicated.Capacity += partitions.Capacity
 	partitions.Capacity = replicated.Capacity
 	// The metadata group also holds the loaded values and pending invalidations of partitioned maps, so
 	// give it at least half of the memory for node-local data.
 	moved := max(partitions.Local-replicated.Local, 0) / 2
-	replicated.Local, partitions.Local = replicated.Local+moved, partitions.Local-moved
+	replicated.Local += moved
+	partitions.Local -= moved
 	return replicated, partitions
 }
 
@@ -116,7 +119,8 @@ func SplitBudget(total, partitioned int64, durable bool) (replicated, partitions
 // this group. It returns limit unchanged if the table assigns none.
 func (b Budget) Restrict(limit command.Budget) command.Budget {
 	if b.PinnedLimit > 0 {
-		limit.Limit, limit.PinnedLimit = b.Entries, b.PinnedLimit
+		limit.Limit = b.Entries
+		limit.PinnedLimit = b.PinnedLimit
 	}
 	return limit
 }

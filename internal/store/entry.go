@@ -95,7 +95,8 @@ func newEntry(key string) *Entry {
 	e, buf := allocateEntry(len(key))
 	if len(key) > maxInlineKey {
 		external := (*entryExternal)(unsafe.Pointer(e))
-		external.key, external.keyLength = strings.Clone(key), externalKey
+		external.key = strings.Clone(key)
+		external.keyLength = externalKey
 		return e
 	}
 	e.keyLength = uint8(len(key))

@@ -145,7 +145,8 @@ func (x *expiryIndex) slotFor(expiry, now int64) *slot {
 		s := x.unsorted[start]
 		if s == nil {
 			s = x.newSlot()
-			s.start, x.unsorted[start] = start, s
+			s.start = start
+			x.unsorted[start] = s
 			return s
 		}
 		if s.size() < maxSlotEntries || width == 1 {
@@ -167,11 +168,13 @@ func coarseWidth(ahead int64) int64 {
 // newSlot allocates an empty slot and its ID. The slot is not yet in x.unsorted or x.order.
 func (x *expiryIndex) newSlot() *slot {
 	if x.slotsByID == nil {
-		x.unsorted, x.slotsByID = make(map[int64]*slot), []*slot{nil}
+		x.unsorted = make(map[int64]*slot)
+		x.slotsByID = []*slot{nil}
 	}
 	s := new(slot)
 	if last := len(x.freeIDs) - 1; last >= 0 {
-		s.id, x.freeIDs = x.freeIDs[last], x.freeIDs[:last]
+		s.id = x.freeIDs[last]
+		x.freeIDs = x.freeIDs[:last]
 		x.slotsByID[s.id] = s
 	} else {
 		s.id = uint32(len(x.slotsByID))
@@ -246,7 +249,8 @@ func (x *expiryIndex) sort(s *slot, now int64) {
 	for _, i := range items {
 		sorted.add(i.Entry)
 	}
-	sorted.sorted, sorted.first = true, items[len(items)-1].expiryKey
+	sorted.sorted = true
+	sorted.first = items[len(items)-1].expiryKey
 	x.entryCount += len(items)
 	x.slots.Update(sorted)
 }
@@ -273,9 +277,15 @@ func (x *expiryIndex) hasExpired(now int64, quota *int) bool {
 // expiryKey. It returns the number removed.
 func (x *expiryIndex) expireNext(now int64) (n int) {
 	var first expiryKey
-	for unlimited := math.MaxInt; x.hasExpired(now, &unlimited) && (n == 0 || x.slots[0].first == first); n++ {
-		first = x.slots[0].first
-		x.onExpire(x.slots[0].last())
+	unlimited := math.MaxInt
+	for x.hasExpired(now, &unlimited) {
+		s := x.slots[0]
+		if n > 0 && s.first != first {
+			break
+		}
+		first = s.first
+		x.onExpire(s.last())
+		n++
 	}
 	return n
 }
@@ -289,7 +299,8 @@ func (q *ExpiryQueue) next(now int64, quota int) *expiryIndex {
 		if expired && d.slots[0].first == d.next {
 			return d
 		}
-		if d.requeue(); !expired && quota <= 0 {
+		d.requeue()
+		if !expired && quota <= 0 {
 			break
 		}
 	}

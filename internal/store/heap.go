@@ -38,7 +38,8 @@ func (q Heap[T]) Less(i, j int) bool { return q[i].Before(q[j]) }
 // Swap implements heap.Interface.
 func (q Heap[T]) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	*q[i].HeapIndex(), *q[j].HeapIndex() = int32(i+1), int32(j+1)
+	*q[i].HeapIndex() = int32(i + 1)
+	*q[j].HeapIndex() = int32(j + 1)
 }
 
 // Push implements heap.Interface.
@@ -52,7 +53,8 @@ func (q *Heap[T]) Pop() any {
 	var none T
 	last := len(*q) - 1
 	e := (*q)[last]
-	(*q)[last], *e.HeapIndex() = none, 0
+	(*q)[last] = none
+	*e.HeapIndex() = 0
 	*q = (*q)[:last]
 	return e
 }

@@ -103,7 +103,8 @@ func (x *index) remove(hash uint64, e *Entry, count int64) (startedRebuild bool)
 	} else if x.peakEntries >= minShrinkEntries && count <= x.peakEntries/shrinkRatio {
 		old := m.current
 		x.maps.Store(&indexMaps{current: newHashMap(), old: &old})
-		x.peakEntries, x.cursor = count, 0
+		x.peakEntries = count
+		x.cursor = 0
 		return true
 	}
 	return false
@@ -120,7 +121,8 @@ func (x *index) rebuild(s *sequence, scratch []*Entry) []*Entry {
 	}
 	for moved := 0; moved < rebuildStep; moved += len(scratch) {
 		var more bool
-		if scratch, x.cursor, more = s.after(x.cursor, scratch[:0]); !more {
+		scratch, x.cursor, more = s.after(x.cursor, scratch[:0])
+		if !more {
 			x.maps.Store(&indexMaps{current: m.current})
 			break
 		}
@@ -135,7 +137,7 @@ func (x *index) rebuild(s *sequence, scratch []*Entry) []*Entry {
 // move copies an entry to the new map, unless the entry is already there.
 func (x *index) move(m *indexMaps, e *Entry) {
 	hash := x.hash(e.Key())
-	if existing, ok := m.current.Get(hash); ok && existing == e || x.collisions.has(e) {
+	if existing, ok := m.current.Get(hash); (ok && existing == e) || x.collisions.has(e) {
 		return
 	}
 	x.put(m, hash, e)

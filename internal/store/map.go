@@ -118,7 +118,9 @@ func (m *Map) Insert(key string, v *Value, now int64) *Entry {
 
 // Replace replaces the value of e. For the eviction policy, that counts as a read.
 func (m *Map) Replace(e *Entry, v *Value, now int64) {
-	if old, tags := e.Tags(), v.Tags(); !bytes.Equal(old, tags) {
+	old := e.Tags()
+	tags := v.Tags()
+	if !bytes.Equal(old, tags) {
 		m.tags.remove(e, old)
 		m.tags.add(e, tags)
 	}

@@ -56,7 +56,8 @@ func (b *ReadBudget) admits(t *readTable, e *Entry) bool {
 // add gives f.Entry a slot in t, with the decoded value if there is one. If the tables are full, it evicts other
 // entries, unless it would have to wait for the mutex.
 func (b *ReadBudget) add(t *readTable, hash uint32, f Found) {
-	e, cost := f.Entry, slotCost+f.Decoded.bytes()
+	e := f.Entry
+	cost := slotCost + f.Decoded.bytes()
 	for room := int64(evictionStep); room < cost; room += evictionStep {
 		if !b.fits(room) && !b.tryEvictFor(room, cost) {
 			return
@@ -170,7 +171,7 @@ func (b *ReadBudget) removeSegment(s *readSegment) {
 // that reader sees the modification.
 func (b *ReadBudget) entryChanged(t *readTable, x *index, e *Entry, old *Value) {
 	v := e.value.Load()
-	needsUpdate := e.has(decodedBit) || v == nil && e.has(slotBit)
+	needsUpdate := e.has(decodedBit) || (v == nil && e.has(slotBit))
 	if !needsUpdate {
 		return
 	}

@@ -93,7 +93,8 @@ func (t *readTable) find(key string, x *index) Found {
 			if slot.hash.Load() != uint32(hash) {
 				continue
 			}
-			d, v := slot.decoded.Load(), e.value.Load()
+			d := slot.decoded.Load()
+			v := e.value.Load()
 			// This precedes the comparison of keys, so that both are fetched together.
 			if d != nil && d.source.Load() != v {
 				d = nil
@@ -144,7 +145,9 @@ func (s *readSegment) find(hash uint32, e *Entry) int {
 // free frees slot i, and moves later slots back to close the gap in their probe sequences.
 func (s *readSegment) free(i int) {
 	for j := s.next(i); s.slots[j].entry.Load() != nil; j = s.next(j) {
-		fromHome, fromGap := uint(j-s.home(s.slots[j].hash.Load())), uint(j-i) // wrap around as the slots do
+		// Both distances wrap around as the slots do.
+		fromHome := uint(j - s.home(s.slots[j].hash.Load()))
+		fromGap := uint(j - i)
 		if fromHome >= fromGap {
 			s.slots[i].copyFrom(&s.slots[j])
 			i = j

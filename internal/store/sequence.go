@@ -48,7 +48,8 @@ func (s *sequence) remove(e *Entry) {
 	at := s.segmentOf(e.Number())
 	g := s.segments[at]
 	g.entries[g.indexOf(e)] = nil
-	if g.entryCount--; g.entryCount > segmentSize/4 {
+	g.entryCount--
+	if g.entryCount > segmentSize/4 {
 		return
 	}
 	if g.entryCount == 0 {
@@ -85,7 +86,8 @@ func (g *segment) canMerge(next *segment) bool {
 // merge merges a segment with the next one. It creates a new slice, so copies of the old entries
 // stay valid.
 func (s *sequence) merge(at int) {
-	a, b := s.segments[at], s.segments[at+1]
+	a := s.segments[at]
+	b := s.segments[at+1]
 	entries := make([]*Entry, 0, a.entryCount+b.entryCount)
 	for _, e := range a.entries {
 		if e != nil {

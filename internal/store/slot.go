@@ -51,7 +51,8 @@ func (s *slot) add(e *Entry) {
 	if n := len(s.tail); n == cap(s.tail) {
 		s.resize(n + max(1, min(n, chunkStep)))
 	}
-	e.slotID, e.slotIndex = s.id, uint32(s.size())
+	e.slotID = s.id
+	e.slotIndex = uint32(s.size())
 	s.tail = append(s.tail, e)
 }
 
@@ -64,10 +65,15 @@ func (s *slot) remove(e *Entry) {
 		for s.size() > 0 && s.last() == nil {
 			s.pop()
 		}
-	} else if moved := s.pop(); moved != e {
-		*s.at(int(e.slotIndex)), moved.slotIndex = moved, e.slotIndex
+	} else {
+		moved := s.pop()
+		if moved != e {
+			*s.at(int(e.slotIndex)) = moved
+			moved.slotIndex = e.slotIndex
+		}
 	}
-	e.slotID, e.slotIndex = 0, 0
+	e.slotID = 0
+	e.slotIndex = 0
 }
 
 // pop removes the last entry. An emptied chunk is freed by the next call, so that a repeated add
@@ -75,7 +81,8 @@ func (s *slot) remove(e *Entry) {
 func (s *slot) pop() *Entry {
 	if len(s.tail) == 0 {
 		end := len(s.fullChunks) - 1
-		s.tail, s.fullChunks[end] = s.fullChunks[end][:], nil
+		s.tail = s.fullChunks[end][:]
+		s.fullChunks[end] = nil
 		s.fullChunks = s.fullChunks[:end]
 	}
 	end := len(s.tail) - 1

@@ -35,7 +35,7 @@ type posting struct {
 // search returns the position of the first posting that is not before the given tag and entry number.
 // If there is none, it returns the end of the last block. The index must not be empty.
 func (x *tagIndex) search(tag, number uint64) (block, i int) {
-	reached := func(p posting) bool { return p.tag > tag || p.tag == tag && p.entry.Number() >= number }
+	reached := func(p posting) bool { return p.tag > tag || (p.tag == tag && p.entry.Number() >= number) }
 	block = sort.Search(len(x.blocks)-1, func(b int) bool { return reached(x.blocks[b][len(x.blocks[b])-1]) })
 	postings := x.blocks[block]
 	return block, sort.Search(len(postings), func(i int) bool { return reached(postings[i]) })
@@ -63,7 +63,8 @@ func (x *tagIndex) add(e *Entry, tags command.Tags) {
 func (x *tagIndex) remove(e *Entry, tags command.Tags) {
 	for t := range tags.Len() {
 		b, i := x.search(tags.Hash(t), e.Number())
-		if x.blocks[b] = slices.Delete(x.blocks[b], i, i+1); len(x.blocks[b]) == 0 {
+		x.blocks[b] = slices.Delete(x.blocks[b], i, i+1)
+		if len(x.blocks[b]) == 0 {
 			x.deleteBlock(b)
 		}
 		x.merge(b)
@@ -77,10 +78,12 @@ func (x *tagIndex) insert(p posting) {
 		return
 	}
 	b, i := x.search(p.tag, p.entry.Number())
-	if x.blocks[b] = slices.Insert(x.blocks[b], i, p); len(x.blocks[b]) < maxPostings {
+	x.blocks[b] = slices.Insert(x.blocks[b], i, p)
+	if len(x.blocks[b]) < maxPostings {
 		return
 	}
-	full, half := x.blocks[b], maxPostings/2
+	full := x.blocks[b]
+	half := maxPostings / 2
 	x.blocks = slices.Insert(x.blocks, b+1, newBlock(full[half:]...))
 	x.blocks[b] = slices.Delete(full, half, maxPostings)
 	x.merge(b + 1)
@@ -100,7 +103,8 @@ func (x *tagIndex) merge(b int) {
 }
 
 func (x *tagIndex) deleteBlock(b int) {
-	if x.blocks = slices.Delete(x.blocks, b, b+1); len(x.blocks) <= cap(x.blocks)/4 {
+	x.blocks = slices.Delete(x.blocks, b, b+1)
+	if len(x.blocks) <= cap(x.blocks)/4 {
 		x.blocks = append([][]posting(nil), x.blocks...)
 	}
 }

@@ -70,7 +70,9 @@ type Header struct {
 func NewValue(h Header, data []byte, tags command.Tags) *Value {
 	words := make([]uint64, (valueHeaderSize+sizeOf(data, tags).bytes()+7)/8)
 	v := (*Value)(unsafe.Pointer(unsafe.SliceData(words)))
-	v.version, v.expiry, v.schema = h.Version, h.Expiry, h.Format.Schema()
+	v.version = h.Version
+	v.expiry = h.Expiry
+	v.schema = h.Format.Schema()
 	v.packed = uint64(len(data)) | uint64(h.Format.Flags())<<sizeBits | uint64(h.Birth)<<birthShift
 	copy(v.Bytes(), data)
 	if len(tags) > 0 {
