@@ -5,6 +5,26 @@
 // This package is part of imdgo's implementation and is not meant to be imported by applications.
 // Its API may change in any release.
 //
+// # Structure
+//
+// The replicated state is one struct, in state.go, and package store holds the entries of its maps. A [Machine]
+// applies the log to that state, with these helpers:
+//
+//	executor  performs the operations
+//	limiter   makes room for them: it expires and evicts entries, or defers and rejects writes
+//	origins   holds their results, so that each is performed only once
+//	worklist  tracks the maps that need maintenance
+//
+// Readers use a [Table] for each map. The machine's other parts each serve one purpose:
+//
+//   - [Planner] tells the leader what to expire and evict, and [Reads] informs it of the reads on other nodes.
+//   - [Registry] derives the options of each map from those of the processes that have it open.
+//   - [History] tells whether a loaded value is stale.
+//   - [Views] holds point-in-time images, from which snapshots are written. A [Builder] reads a snapshot.
+//   - [ChangeLogs] holds the changes for watchers.
+//   - [Balancer] divides the memory for node-local data.
+//   - [Visibility] hides the entries while the node catches up.
+//
 // # Determinism
 //
 // A [Machine] is a pure function of the log: the same log entries produce the same state on every
@@ -15,10 +35,9 @@
 // # Concurrency
 //
 // A single goroutine applies log entries. Lookups run concurrently with it and do not take the
-// machine's mutex: a reader finds an [store.Entry] in the map's lock-free read table, or else in a concurrent map, and
-// loads its immutable [store.Value].
-// Readers check expiry against their own current time, whereas every replicated decision uses the
-// applied clock; see [Machine.Clock].
+// machine's mutex: a reader finds a [store.Entry] in the map's lock-free read table, or else in a
+// concurrent map, and loads its immutable [store.Value]. Readers check expiry against their own
+// current time, whereas every replicated decision uses the applied clock; see [Machine.Clock].
 //
 // # Expiry
 //

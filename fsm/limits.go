@@ -62,7 +62,7 @@ func (l *limiter) finishLogEntry() {
 }
 
 // shrink removes expired entries, and then victims, until s is within its limits or, if s is nil, the
-// machine is within its target. It stops after about maxShrinkEntries; later log entries remove the rest.
+// state is within its target. It stops after about maxShrinkEntries; later log entries remove the rest.
 func (l *limiter) shrink(s *mapState) {
 	for n := 0; n < maxShrinkEntries && l.needsShrinking(s); n++ {
 		expired := l.expireNext(s)

@@ -262,7 +262,8 @@ func (b *Builder) readEntry(r []byte) error {
 		r = reader.Rest
 	}
 	validKey := n <= command.MaxKey && int(n) <= len(r)
-	if b.current == nil || !validKey || expiry < 0 || version > b.state.version {
+	validWrite := expiry >= 0 && version <= b.state.version
+	if b.current == nil || !validKey || !validWrite {
 		return malformed("invalid entry with a key of %d bytes, version %d and expiry %d", n, version, expiry)
 	}
 	if !birth.Valid() || !format.Valid() || len(r[n:]) > command.MaxOp {

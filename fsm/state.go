@@ -31,8 +31,8 @@ type state struct {
 	registrations map[MapID]Registration // which processes have each map open; see Registry
 }
 
-// mapContents is the replicated part of a map. It does not include the map's eviction policy: the leader lists the
-// entries to evict in the log, so the policies of the replicas need not agree.
+// mapContents is the replicated part of a map. It includes the kind of eviction policy, but not the policy's queues:
+// the leader lists the entries to evict in the log, so the queues of the replicas need not agree.
 type mapContents struct {
 	mapType command.MapType
 	entries store.Map // keys and values, with their versions, expiry times, formats and tags

@@ -24,9 +24,9 @@ const (
 	maxSlotEntries = 4096
 	// slotFanout is the number of narrower slots that cover the interval of a full one.
 	slotFanout = 16
-	// maxSortedPerLogEntry is the approximate number of cache entries that are sorted by expiry after each
-	// log entry. Sorting ahead of time spares later operations that work.
-	maxSortedPerLogEntry = 2 * maxSlotEntries
+	// maxSortedPerCall is the approximate number of entries that one call of ExpiryQueue.Sort or Due sorts by
+	// expiry. Sorting ahead of time spares later operations that work.
+	maxSortedPerCall = 2 * maxSlotEntries
 )
 
 // endOfTick returns the last nanosecond of the tick that contains expiry.
@@ -165,7 +165,7 @@ func coarseWidth(ahead int64) int64 {
 	return tick << (bits.Len64(uint64(ahead/tick)) - octaveBits - 1)
 }
 
-// newSlot allocates an empty slot and its ID. The slot is not yet in x.unsorted or x.order.
+// newSlot allocates an empty slot and its ID. The slot is not yet in x.unsorted or x.slots.
 func (x *expiryIndex) newSlot() *slot {
 	if x.slotsByID == nil {
 		x.unsorted = make(map[int64]*slot)
@@ -314,7 +314,7 @@ func (q *ExpiryQueue) Len() int { return q.expiring }
 // is due at the end of the tick in which it expires. Due sorts a bounded number of entries, and reports false if that
 // is not enough to tell.
 func (q *ExpiryQueue) Due(now int64) bool {
-	x := q.next(now, maxSortedPerLogEntry)
+	x := q.next(now, maxSortedPerCall)
 	return x != nil && endOfTick(x.next.expiry) <= now
 }
 
@@ -328,7 +328,7 @@ func (q *ExpiryQueue) NextDue() (at int64, ok bool) {
 }
 
 // Sort sorts a bounded number of the entries that may have expired at time now, to spare later calls that work.
-func (q *ExpiryQueue) Sort(now int64) { q.next(now, maxSortedPerLogEntry) }
+func (q *ExpiryQueue) Sort(now int64) { q.next(now, maxSortedPerCall) }
 
 // ExpireNext removes the earliest entry of all maps if it has expired, along with those of the same map that have
 // the same expiry and version. It returns the number removed.

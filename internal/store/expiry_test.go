@@ -133,7 +133,7 @@ func TestEntryWithRemovedExpiryLeavesWhenItsSlotIsDue(t *testing.T) {
 // continues the work.
 func TestIndexReschedulesBoundedNumber(t *testing.T) {
 	testtier.Standard(t)
-	const entries = 5 * maxSortedPerLogEntry
+	const entries = 5 * maxSortedPerCall
 	m := newTestMap(t)
 	m.fill(entries, func(i int) int64 { return second + int64(i) })
 	m.fill(entries, func(i int) int64 { return int64(i%2) * hour })
@@ -153,8 +153,8 @@ func TestIndexReschedulesBoundedNumber(t *testing.T) {
 		} else if m.queue.Due(10*second) && pending() > 0 {
 			t.Fatal("Due found the last entry before it had moved the others")
 		}
-		if moved := before - pending(); moved == 0 || moved > maxSortedPerLogEntry+maxSlotEntries {
-			t.Fatalf("step %d moved %d entries, want 1 to %d", n, moved, maxSortedPerLogEntry+maxSlotEntries)
+		if moved := before - pending(); moved == 0 || moved > maxSortedPerCall+maxSlotEntries {
+			t.Fatalf("step %d moved %d entries, want 1 to %d", n, moved, maxSortedPerCall+maxSlotEntries)
 		}
 	}
 	if !m.queue.Due(10 * second) {

@@ -14,7 +14,7 @@ const (
 	// of its peak.
 	minShrinkEntries = 1 << 16
 	shrinkRatio      = 8
-	// rebuildStep is the number of cache entries that a rebuild moves after each log entry. Moving them
+	// rebuildStep is the number of cache entries that a rebuild moves in one step. Moving them
 	// takes about a millisecond.
 	rebuildStep = 4096
 )
@@ -25,7 +25,7 @@ const (
 // in collisions.
 //
 // A concurrent map never shrinks. When most entries have been removed, the index therefore fills a new
-// concurrent map from the sequence, a few entries per log entry, and then drops the old one.
+// concurrent map from the sequence, in small steps, and then drops the old one.
 //
 // Readers search the new map, then the old map, then the collisions. New entries are added to the new map
 // or the collisions, moved entries stay in both maps until the rebuild completes, and removals apply to all

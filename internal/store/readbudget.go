@@ -91,8 +91,8 @@ func (b *ReadBudget) add(t *readTable, hash uint32, f Found) {
 	}
 }
 
-// tryEvictFor frees a part of the room for a large entry, so that Apply can take the mutex between the parts. It
-// reports false if the mutex is taken, or if the entry cannot fit.
+// tryEvictFor frees a part of the room for a large entry, so that the writer can take the mutex between the parts.
+// It reports false if the mutex is taken, or if the entry cannot fit.
 func (b *ReadBudget) tryEvictFor(room, cost int64) bool {
 	if !b.mu.TryLock() {
 		return false

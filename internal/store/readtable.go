@@ -8,7 +8,7 @@ const (
 	// slotCost is the memory that a readTable takes per entry, in bytes: slots of 24 bytes, about half of them used.
 	slotCost = 48
 	// A segment that has to grow beyond maxSegmentEntries is split instead. That bounds the time for which a resize
-	// holds the mutex of the ReadBudget, which Apply may need.
+	// holds the mutex of the ReadBudget, which the writer may need.
 	maxSegmentEntries = 1024
 	// maxDepth limits the directory to 512 KiB, which is enough for 50 million entries.
 	maxDepth = 16
