@@ -47,6 +47,14 @@ const (
 
 func (e *Entry) has(bit uint32) bool { return e.localBits.Load()&bit != 0 }
 
+// IsAdmitted reports whether the read table holds the entry and, if decoded is set, also its decoded value.
+func (e *Entry) IsAdmitted(decoded bool) bool {
+	if decoded {
+		return e.has(decodedBit)
+	}
+	return e.has(slotBit)
+}
+
 // countRead increments the counter of reads, which wraps around, and returns its new value.
 func (e *Entry) countRead() uint32 { return e.localBits.Add(1<<readCounterShift) >> readCounterShift }
 

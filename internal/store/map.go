@@ -7,7 +7,7 @@ import (
 
 // A Map holds entries, and indexes them by key, insertion order, expiry and tag.
 //
-// Find, WithDecoded, Admits, Admit and Len may be called at any time. The caller must serialize all other calls on
+// Find, Admits, Admit and Len may be called at any time. The caller must serialize all other calls on
 // the maps that share an [ExpiryQueue], and on that queue. A Map must not be copied after [Map.Init].
 type Map struct {
 	index      index
@@ -57,24 +57,10 @@ func (f Found) Expiry() int64 {
 // Find looks key up for a reader, and does not check its expiry. It takes no lock if the read table holds the entry.
 func (m *Map) Find(key string) Found { return m.readTable.find(key, &m.index) }
 
-// WithDecoded returns e and its value v, with the decoded form of v if the read table holds it.
-func (m *Map) WithDecoded(e *Entry, v *Value) Found {
-	if e.has(decodedBit) {
-		if f := m.Find(e.Key()); f.Value == v {
-			return f
-		}
-	}
-	return Found{Entry: e, Value: v}
-}
-
-// Admits reports whether a reader of e should call [Map.Admit], with a decoded value or without. If the read
-// tables are full, that holds only for an entry that is read repeatedly. It takes no lock.
-func (m *Map) Admits(e *Entry, decoded bool) bool {
-	if e.has(slotBit) {
-		return decoded && !e.has(decodedBit)
-	}
-	return m.readBudget.admits(&m.readTable, e)
-}
+// Admits reports whether a reader should call [Map.Admit] for an entry that is not yet admitted; see
+// [Entry.IsAdmitted]. If the read tables are full, that holds only for an entry that is read repeatedly, or that
+// lacks only its decoded value. It takes no lock.
+func (m *Map) Admits(e *Entry) bool { return e.has(slotBit) || m.readBudget.admits(&m.readTable, e) }
 
 // Admit adds f.Entry to the read table. f.Decoded is nil, or the decoded form of f.Value, and keeps bytes of heap
 // memory alive. Nothing is added if the entry has been overwritten or removed since the caller looked it up, or

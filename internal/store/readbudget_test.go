@@ -20,7 +20,7 @@ func (m *Map) admit(e *Entry, decoded any, bytes int64) {
 // read reads a key as Get does, with the version of its value as the decoded form.
 func (m *Map) read(key string) Found {
 	f := m.Find(key)
-	if f.Value != nil && f.Decoded == nil && m.Admits(f.Entry, true) {
+	if f.Value != nil && f.Decoded == nil && m.Admits(f.Entry) {
 		m.Admit(Found{f.Entry, f.Value, &DecodedValue{Value: f.Value.Version()}}, decodedCost)
 	}
 	return f
@@ -227,12 +227,12 @@ func TestSmallDecodedValueIsDroppedBySetExpiry(t *testing.T) {
 func TestLargeDecodedValueSurvivesSetExpiryOnly(t *testing.T) {
 	m := newTestMap(t)
 	e := m.set("k", string(make([]byte, 5000)), 0)
-	if m.WithDecoded(e, e.Value()).Decoded != nil {
+	if m.Find("k").Decoded != nil {
 		t.Error("an entry has a decoded value before Admit")
 	}
 	m.admit(e, "decoded", 1)
 	m.setExpiry("k", hour)
-	if f := m.WithDecoded(e, e.Value()); f.Decoded == nil || f.Expiry() != hour {
+	if f := m.Find("k"); f.Decoded == nil || f.Expiry() != hour {
 		t.Errorf("after SetExpiry, the decoded value is %v until %d, want it kept for an hour", f.Decoded, f.Expiry())
 	}
 	m.set("k", "v", 0)
