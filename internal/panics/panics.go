@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -92,20 +91,6 @@ func CatchAndExit(fail func(error)) {
 	if p := recover(); p != nil {
 		fail(New(p))
 		runtime.Goexit()
-	}
-}
-
-// OnStack reports whether a function whose name has the given suffix is on the current goroutine's stack.
-func OnStack(suffix string) bool {
-	var pcs [64]uintptr
-	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs[:])])
-	for f, more := frames.Next(); ; f, more = frames.Next() {
-		if strings.HasSuffix(f.Function, suffix) {
-			return true
-		}
-		if !more {
-			return false
-		}
 	}
 }
 

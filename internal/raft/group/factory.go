@@ -174,7 +174,12 @@ func (f *replicaFactory) connect(r *Replica, pool *rpc.Pool) {
 		leadership: r.Leadership,
 		versions:   r.Versions,
 	}
-	r.raftLog = &raftLogStore{logStore: r.storage.log, fsm: r.fsm, shouldWithholdEntry: r.Versions.shouldWithholdEntry}
+	r.raftLog = &raftLogStore{
+		logStore:            r.storage.log,
+		node:                node,
+		fsm:                 r.fsm,
+		shouldWithholdEntry: r.Versions.shouldWithholdEntry,
+	}
 	node.rpc = raftrpc.New(f.transportConfig(r))
 	r.Proposer = proposer.New(proposer.Config{
 		Log:     &leaderLog{node: node, fsm: r.fsm, leadership: r.Leadership, pool: pool},

@@ -196,7 +196,15 @@ func (m *stateMachine) dropStateIfNeeded(minSize int64) {
 		"bytes", used, "index", m.meta.Index, "snapshot_index", m.incoming.meta.Index)
 }
 
-// intercept is the state machine's part of [Replica.intercept].
+// freeze treats the state as dropped, so that no entry is applied, no snapshot is taken, and the log does not change.
+// It is for a replica that is about to stop.
+func (m *stateMachine) freeze() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stateDropped.Store(true)
+}
+
+// intercept is the state machine's part of [raftrpc.Config.Intercept].
 //
 // While the state is dropped, it rejects appends in a way that makes the leader back up to index 1. If the
 // leader compacted that entry, it sends a snapshot. Otherwise this node requests a compaction (see

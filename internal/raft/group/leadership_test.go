@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -23,9 +24,11 @@ import (
 
 // fakeVoter grants every vote and acknowledges every entry. It never campaigns.
 type fakeVoter struct {
-	ID          transport.NodeID
-	appendDelay atomic.Int64 // in nanoseconds; heartbeats are not delayed
-	nominations atomic.Int32 // TimeoutNow requests
+	ID           transport.NodeID
+	appendDelay  atomic.Int64 // in nanoseconds; heartbeats are not delayed
+	nominations  atomic.Int32 // TimeoutNow requests
+	placeholders atomic.Int32 // entries without a term
+	rpc          *raftrpc.Transport
 }
 
 func (v *fakeVoter) handle(ctx context.Context, rpc raft.RPC) {
@@ -38,6 +41,9 @@ func (v *fakeVoter) handle(ctx context.Context, rpc raft.RPC) {
 		v.nominations.Add(1)
 		rpc.Respond(&raft.TimeoutNowResponse{}, nil)
 	case *raft.AppendEntriesRequest:
+		if slices.ContainsFunc(req.Entries, func(e *raft.Log) bool { return e.Term == 0 }) {
+			v.placeholders.Add(1)
+		}
 		for start := time.Now(); len(req.Entries) > 0 && ctx.Err() == nil &&
 			time.Since(start) < time.Duration(v.appendDelay.Load()); {
 			wait.Sleep(ctx, 10*time.Millisecond)
@@ -49,9 +55,11 @@ func (v *fakeVoter) handle(ctx context.Context, rpc raft.RPC) {
 // testLeader is a replica that leads two fake voters.
 type testLeader struct {
 	*Replica
-	t    *testing.T
-	b, c *fakeVoter
-	hung atomic.Bool // the leader's tasks do not stop
+	t        *testing.T
+	b, c     *fakeVoter
+	hung     atomic.Bool // the leader's tasks do not stop
+	log      panickingLog
+	panicked atomic.Bool
 }
 
 // hangingMembership simulates a leader task that does not stop at the end of the term.
@@ -76,8 +84,15 @@ func withLeader(t *testing.T, test func(*testing.T, *testLeader)) {
 }
 
 func newTestLeader(t *testing.T, number uint16) *testLeader {
+	l := &testLeader{t: t}
 	cfg := Config{Timeout: time.Minute, Budget: memory.NewBudget(1<<30, false),
 		Log: hclog.NewNullLogger(), Fail: func(err error) { t.Error(err) }}
+	cfg.Panicked = func(err error) {
+		if !l.log.armed.Load() {
+			t.Error(err)
+		}
+		l.panicked.Store(true)
+	}
 	g := NewMetadata(MetadataConfig{Config: cfg, Source: clock.System{}})
 	if number != 0 {
 		g, _ = NewPartition(g, PartitionConfig{
@@ -97,10 +112,11 @@ func newTestLeader(t *testing.T, number uint16) *testLeader {
 	}
 	id.Incarnation = node.Incarnation
 	id.SetCluster(7)
-	l := &testLeader{t: t}
 	if l.Replica, err = g.Start(id, node.Pool); err != nil {
 		t.Fatal(err)
 	}
+	l.log.logStore = l.raftLog.logStore
+	l.raftLog.logStore = &l.log
 	l.b, l.c = l.addVoter(network, "b:1"), l.addVoter(network, "c:1")
 	t.Cleanup(g.Stop)
 	l.Run(hangingMembership{hung: &l.hung})
@@ -119,6 +135,7 @@ func (l *testLeader) addVoter(network *rpctest.Net, addr string) *fakeVoter {
 		HasLogSpace: func(int64) bool { return true }, OnStart: func() {},
 		Intercept: func(any) (raft.RPCResponse, bool) { return raft.RPCResponse{}, false }})
 	l.t.Cleanup(func() { _ = rpc.Close() })
+	v.rpc = rpc
 	rpc.Serve()
 	go func() {
 		for {

@@ -1,9 +1,6 @@
 package group
 
 import (
-	"errors"
-	"runtime"
-
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -18,6 +15,7 @@ import (
 // afterwards.
 type raftLogStore struct {
 	logStore
+	node                *raftNode
 	fsm                 *stateMachine
 	shouldWithholdEntry func(*raft.Log) bool // if true, GetLog reports the entry as missing
 }
@@ -30,19 +28,21 @@ func (l raftLogStore) IsMonotonic() bool {
 
 // GetLog implements raft.LogStore.
 //
-// Raft panics if it cannot read an entry that it must apply, so after a panic in the log, GetLog exits that
-// goroutine. The replication goroutines get an error instead, because others wait for them.
-func (l raftLogStore) GetLog(index uint64, log *raft.Log) (err error) {
-	defer func() {
-		if errors.As(err, new(*panics.Error)) && panics.OnStack("(*Raft).processLogs") {
-			runtime.Goexit()
-		}
-	}()
-	defer panics.CatchError(l.fsm.onPanic, &err)
-	if err = l.logStore.GetLog(index, log); err == nil && l.shouldWithholdEntry(log) {
+// After a panic in the log, it cannot return an error, because Raft would panic in turn. It returns a placeholder, and
+// ensures that the placeholder has no effect: the replica is disconnected, and its state and log no longer change.
+func (l raftLogStore) GetLog(index uint64, log *raft.Log) error {
+	defer panics.Catch(func(err error) {
+		l.fsm.onPanic(err)
+		l.fsm.freeze()
+		*log = l.node.rpc.CloseForPlaceholder(index)
+	})
+	if err := l.logStore.GetLog(index, log); err != nil {
+		return err
+	}
+	if l.shouldWithholdEntry(log) {
 		return raft.ErrLogNotFound
 	}
-	return err
+	return nil
 }
 
 // StoreLog implements raft.LogStore.

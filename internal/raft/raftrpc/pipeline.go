@@ -139,7 +139,8 @@ func (p *pipeline) addPending(f *appendFuture) {
 // reserve acquires an in-flight slot. It returns false if the pipeline is shut down, or if the follower
 // makes no progress (a response or a fragment acknowledgment) within appendTimeout.
 func (p *pipeline) reserve() bool {
-	if p.closed.Load() {
+	// Closing the transport shuts the pipeline down only later, which is too late for CloseForPlaceholder.
+	if p.closed.Load() || p.transport.ctx.Err() != nil {
 		return false
 	}
 	select {

@@ -85,6 +85,19 @@ func (t *Transport) announceLeader(q *raft.InstallSnapshotRequest) error {
 	return err
 }
 
+// CloseForPlaceholder closes the transport, and returns a no-op entry to give to Raft in place of the unreadable entry
+// at index. The caller must also keep the log and the state machine from changing, and shut Raft down.
+//
+// Raft panics on its own goroutine if it cannot read an entry that it must apply. The log store cannot exit that
+// goroutine instead, because it cannot tell it from a replication goroutine, whose exit would make Shutdown hang. The
+// placeholder never reaches a follower, because a closed transport sends no entries.
+//
+// Affects raft 1.7.1 to 1.8.0.
+func (t *Transport) CloseForPlaceholder(index uint64) raft.Log {
+	_ = t.Close() // never fails
+	return raft.Log{Index: index, Type: raft.LogNoop}
+}
+
 // OrderVotes wraps a stable store so that, for each vote, the candidate is written before the term.
 //
 // Raft writes the term first (hashicorp/raft#661). After a crash or a failed write in between, the stored

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net/http/httptest"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
@@ -23,7 +24,6 @@ import (
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
-	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
 var function = flag.String("function", "", "the function that panics; if empty, print all functions reached")
@@ -199,7 +199,21 @@ func panickedInArguments() bool {
 		"internal/encoding/command", "internal/kv/invalidation", "internal/kv/registry", "internal/telemetry/loglimit"}
 	protected := []string{".decode", ".decodeShared", ".decodeAndShare", ".Take", "(*Shard).lookup", ".submit", ".add",
 		"(*Manager).Add"}
-	return slices.Contains(onCallersPath, dir) && !slices.ContainsFunc(protected, panics.OnStack)
+	return slices.Contains(onCallersPath, dir) && !slices.ContainsFunc(protected, onStack)
+}
+
+// onStack reports whether a function whose name has the given suffix is on the current goroutine's stack.
+func onStack(suffix string) bool {
+	var pcs [64]uintptr
+	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs[:])])
+	for f, more := frames.Next(); ; f, more = frames.Next() {
+		if strings.HasSuffix(f.Function, suffix) {
+			return true
+		}
+		if !more {
+			return false
+		}
+	}
 }
 
 // checkDegraded checks how a cache behaves after it has stopped.
