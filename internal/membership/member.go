@@ -233,8 +233,10 @@ func (m *Member) Start() error {
 func (m *Member) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	tasks := panics.Group{Fail: m.cfg.Fail}
-	defer tasks.Wait()
-	defer cancel()
+	defer func() {
+		cancel()
+		tasks.Wait()
+	}()
 	tasks.Go(func() { m.detector.Run(ctx) })
 	tasks.Go(func() { m.watchAddress(ctx) })
 	tasks.Go(func() { m.refreshSeeds(ctx) })

@@ -46,8 +46,10 @@ func (d *Detector) probeVoters(ctx context.Context, r *group.Replica, suspect tr
 	quorumCheckOnly bool) (rank int, leaderless bool) {
 	probeCtx, cancel := context.WithTimeout(ctx, probeTimeout)
 	polls := panics.Group{Fail: d.cfg.Fail}
-	defer polls.Wait()
-	defer cancel()
+	defer func() {
+		cancel()
+		polls.Wait()
+	}()
 	q := Probe{Group: r.Number(), Leader: suspect, QuorumCheckOnly: quorumCheckOnly}
 	type result struct {
 		from transport.NodeID
