@@ -64,7 +64,7 @@ var lifecycleImports = map[string][]string{
 	module + "/internal/encoding/protocol": nil,
 	module + "/internal/errs":              nil,
 	module + "/internal/membership/quorum": nil,
-	module + "/internal/transport":         {"Address", "ClusterID", "Incarnation"},
+	module + "/internal/transport":         {"NodeID", "NewNodeID", "ClusterID", "Incarnation"},
 }
 
 // findLifecycleImpurities is stricter than findImpurities: it rejects all that is not known to be pure.
