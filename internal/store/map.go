@@ -167,10 +167,10 @@ func (m *Map) After(number uint64, buffer []*Entry) (entries []*Entry, reached u
 // ExpireNext is [ExpiryQueue.ExpireNext] for this map alone.
 func (m *Map) ExpireNext(now int64) int { return m.expiries.expireNext(now) }
 
-// FirstWithTag returns the oldest entry that has the tag with the given hash, or nil.
+// FirstWithTag returns the oldest entry that carries the tag with the given hash, or nil.
 func (m *Map) FirstWithTag(tag uint64) *Entry { return m.tags.first(tag) }
 
-// FirstTagged returns the oldest entry with the lowest tag, or nil if no entry has a tag.
+// FirstTagged returns the oldest entry with the lowest tag, or nil if no entry is tagged.
 func (m *Map) FirstTagged() *Entry {
 	if len(m.tags.blocks) == 0 {
 		return nil
