@@ -38,11 +38,18 @@ func appendBatch(dst []byte, b *command.Batch) []byte {
 	return append(dst, b.Ops...)
 }
 
+// hasBatchHeader reports whether b starts with a header that declares the length of the rest.
+func hasBatchHeader(b []byte) bool {
+	if len(b) < batchHeaderSize || b[0] != array8 || b[batchHeaderSize-5] != typeBin32 {
+		return false
+	}
+	return uint64(binary.BigEndian.Uint32(b[batchHeaderSize-4:])) == uint64(len(b)-batchHeaderSize)
+}
+
 // decodeBatch decodes a request and validates the batch, so that the leader can log it unchanged. The
 // returned operations alias b.
 func decodeBatch(b []byte) (command.Batch, error) {
-	if len(b) < batchHeaderSize || b[0] != array8 || b[batchHeaderSize-5] != typeBin32 ||
-		uint64(binary.BigEndian.Uint32(b[batchHeaderSize-4:])) != uint64(len(b)-batchHeaderSize) {
+	if !hasBatchHeader(b) {
 		return command.Batch{}, fmt.Errorf("%w: %d bytes starting with % x", errMalformedBatch, len(b),
 			b[:min(len(b), batchHeaderSize)])
 	}
@@ -58,7 +65,9 @@ func decodeBatch(b []byte) (command.Batch, error) {
 	if err := protocol.Check(version); err != nil { // checked first: a later version may have other limits
 		return command.Batch{}, fmt.Errorf("%w: %w", errMalformedBatch, err)
 	}
-	if n[0] == 0 || n[3] > 1<<62 || n[4] > command.MaxWindow || n[6] > 1 || len(b)-batchHeaderSize > command.MaxBatch {
+	isOutOfRange := n[0] == 0 || n[3] > 1<<62 || n[6] > 1
+	isTooLarge := n[4] > command.MaxWindow || len(b)-batchHeaderSize > command.MaxBatch
+	if isOutOfRange || isTooLarge {
 		return command.Batch{}, fmt.Errorf("%w: header out of range: origin ID %x, %d operations, %d bytes",
 			errMalformedBatch, n[0], n[4], len(b))
 	}

@@ -110,8 +110,10 @@ func (q *Queue) add(d deadline, size int, encode Encode, c constraints) (*batch,
 	maxBytes := int(min(maxBatchBytes, q.cfg.MaxEntrySize()/2))
 	b, later := q.openBatch(optional)
 	overflows := optional && b != nil && len(b.ops)+size > command.OptionalBatchSize
-	if b != nil && (size >= maxBytes || overflows || c != constraints{}) {
-		b.sealed, b = true, nil
+	needsOwnBatch := size >= maxBytes || c != constraints{}
+	if b != nil && (needsOwnBatch || overflows) {
+		b.sealed = true
+		b = nil
 	}
 	if b == nil {
 		b = q.newBatch(d.start)
@@ -206,7 +208,8 @@ func (q *Queue) sentLocally(first uint64) *leaderConn {
 // resolve first advances the clock against which reads check expiry to the batch's timestamp.
 func (q *Queue) resolve(b *batch, results []command.Result, timestamp int64) {
 	q.cfg.Clock.ObserveOwnWrite(timestamp)
-	b.results, b.timestamp = results, timestamp
+	b.results = results
+	b.timestamp = timestamp
 	q.recordLatency(b)
 	q.drop(b)
 	b.complete()
@@ -254,7 +257,8 @@ func (q *Queue) newBatch(now time.Time) *batch {
 		woken:        make(chan struct{}),
 	}
 	if n := len(q.freeBuffers); n > 0 {
-		b.ops, b.opEnds = q.freeBuffers[n-1].ops, q.freeBuffers[n-1].ends
+		b.ops = q.freeBuffers[n-1].ops
+		b.opEnds = q.freeBuffers[n-1].ends
 		q.freeBuffers[n-1] = buffers{}
 		q.freeBuffers = q.freeBuffers[:n-1]
 	}
@@ -267,7 +271,8 @@ func (q *Queue) recycle(b *batch) {
 	if b.sendCount == 1 && len(q.freeBuffers) <= maxInFlight && cap(b.ops) <= 2*maxBatchBytes {
 		q.freeBuffers = append(q.freeBuffers, buffers{b.ops[:0], b.opEnds[:0]})
 	}
-	b.ops, b.opEnds = nil, nil
+	b.ops = nil
+	b.opEnds = nil
 }
 
 // watch returns the channel that wakes a caller of b, and arranges for it to be closed when the caller
@@ -303,7 +308,8 @@ func (q *Queue) watchAgain(b *batch, d deadline) <-chan struct{} {
 func (q *Queue) sweep() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	now, next := time.Now(), time.Time{}
+	now := time.Now()
+	next := time.Time{}
 	for _, b := range q.batches {
 		if !b.earliestTimeout.IsZero() && !b.earliestTimeout.After(now) {
 			b.earliestTimeout = time.Time{}
@@ -313,7 +319,8 @@ func (q *Queue) sweep() {
 			next = b.earliestTimeout
 		}
 	}
-	if q.sweepAt = next; !next.IsZero() {
+	q.sweepAt = next
+	if !next.IsZero() {
 		q.sweeper.Reset(time.Until(next))
 	}
 }

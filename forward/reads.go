@@ -46,8 +46,9 @@ func (r *ReadReporter) Next(isFollower bool) (reads []byte) {
 	reads = r.state.Reads.Report(min(command.MaxReadReport, int(maxReportRate*r.Interval.Seconds())))
 	prev := r.evicted
 	r.evicted = r.state.Evictions()
-	if r.Interval = reportInterval(min(r.Interval, maxReportInterval), int64(r.evicted-prev),
-		int64(r.state.Account().Entries)); r.evicted == prev && len(reads) == 0 {
+	r.Interval = reportInterval(min(r.Interval, maxReportInterval), int64(r.evicted-prev),
+		int64(r.state.Account().Entries))
+	if r.evicted == prev && len(reads) == 0 {
 		r.Interval = idleReportInterval
 	}
 	return reads

@@ -95,7 +95,8 @@ func decodeResults(b []byte, count int) (results []command.Result, timestamp int
 	if r.Byte("rejection") != 0 {
 		return nil, 0, 0, false
 	}
-	timestamp, index = int64(r.Uint64("time")), r.Uint64("index")
+	timestamp = int64(r.Uint64("time"))
+	index = r.Uint64("index")
 	results = make([]command.Result, count)
 	for i := range results {
 		results[i] = command.Result{Code: command.Code(r.Byte("code")), Version: r.Uvarint("version")}

@@ -96,7 +96,8 @@ func (s *Sender) sendAll(c *leaderConn) bool {
 		if a == nil {
 			return !c.newlyRejected()
 		}
-		if c.send(a); failpoint.At("operations sent", s.queue.cfg.Clock.Source) {
+		c.send(a)
+		if failpoint.At("operations sent", s.queue.cfg.Clock.Source) {
 			s.disconnect()
 			return false
 		}
@@ -116,7 +117,8 @@ func (s *Sender) backOff(from Leader) time.Duration {
 		s.rejectedBy = nil
 	}
 	if !slices.Contains(s.rejectedBy, from) {
-		s.rejectedBy, s.backoff = append(s.rejectedBy, from), 0
+		s.rejectedBy = append(s.rejectedBy, from)
+		s.backoff = 0
 	}
 	s.backoff = min(max(minBackoff, 2*s.backoff), maxBackoff)
 	s.retryAt = time.Now().Add(s.backoff)

@@ -134,9 +134,12 @@ func (d *Dir) load() error {
 	if strings.HasPrefix(id.Name, NoPort) != strings.HasPrefix(d.addr, NoPort) {
 		return fmt.Errorf("data directory %s belongs to node %s, not %s", d.path, id.Name, d.addr)
 	}
-	d.originalAddr, d.keepPartitions, d.raisedBy = id.Name, id.RetainsPartitions, id.Release
+	d.originalAddr = id.Name
+	d.keepPartitions = id.RetainsPartitions
+	d.raisedBy = id.Release
 	d.version.Store(uint32(id.ProtocolVersion))
-	if d.incarnation, d.cluster, err = id.parse(); err != nil {
+	d.incarnation, d.cluster, err = id.parse()
+	if err != nil {
 		return err
 	}
 	var splitBrainErr error
@@ -168,9 +171,13 @@ func (d *Dir) writeIdentity(cluster transport.ClusterID) error {
 // into place.
 func (d *Dir) buildIdentity(cluster transport.ClusterID, moving bool) identity {
 	id := newIdentity(d.originalAddr, d.incarnation, cluster)
-	id.ClusterName, id.Moving, id.RetainsPartitions = d.clusterName, moving, d.keepPartitions && cluster == 0
-	id.Replaced, id.SplitBrain = formatClusters(d.replaced), formatClusters(d.splitBrain)
-	id.ProtocolVersion, id.Release = uint8(d.version.Load()), d.raisedBy
+	id.ClusterName = d.clusterName
+	id.Moving = moving
+	id.RetainsPartitions = d.keepPartitions && cluster == 0
+	id.Replaced = formatClusters(d.replaced)
+	id.SplitBrain = formatClusters(d.splitBrain)
+	id.ProtocolVersion = uint8(d.version.Load())
+	id.Release = d.raisedBy
 	return id
 }
 
@@ -212,14 +219,19 @@ func (d *Dir) Identity() (incarnation transport.Incarnation, cluster transport.C
 func (d *Dir) Invalidate(keepPartitions bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.cluster, d.keepPartitions = 0, keepPartitions
+	d.cluster = 0
+	d.keepPartitions = keepPartitions
 }
 
 // startIncarnation persists a new incarnation without a cluster, and then removes the previous one's files.
 // The caller must hold mu.
 func (d *Dir) startIncarnation() error {
-	d.incarnation, d.cluster, d.originalAddr = transport.NewIncarnation(), 0, d.addr
-	d.watched, d.replaced, d.splitBrain = nil, nil, nil
+	d.incarnation = transport.NewIncarnation()
+	d.cluster = 0
+	d.originalAddr = d.addr
+	d.watched = nil
+	d.replaced = nil
+	d.splitBrain = nil
 	if !d.keepPartitions {
 		d.raisedBy = ""
 		d.version.Store(protocol.First)

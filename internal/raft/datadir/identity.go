@@ -53,14 +53,16 @@ func (id identity) parse() (incarnation transport.Incarnation, cluster transport
 	if id.ProtocolVersion < protocol.First {
 		return 0, 0, fmt.Errorf("invalid protocol version %d", id.ProtocolVersion)
 	}
-	if incarnation, err = transport.ParseIncarnation(id.Incarnation); err != nil {
+	incarnation, err = transport.ParseIncarnation(id.Incarnation)
+	if err != nil {
 		return 0, 0, err
 	}
 	var clusterID transport.Incarnation
 	if id.Cluster != "" {
 		clusterID, err = transport.ParseIncarnation(id.Cluster) // both use the same format
 	}
-	if err == nil && (incarnation == 0 || clusterID == 0 && id.Cluster != "") {
+	isZero := incarnation == 0 || (clusterID == 0 && id.Cluster != "")
+	if err == nil && isZero {
 		err = errors.New("incarnation or cluster ID is zero")
 	}
 	return incarnation, transport.ClusterID(clusterID), err

@@ -30,7 +30,8 @@ func lockDirectory(path string, timeout time.Duration) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	for deadline := time.Now().Add(timeout); ; time.Sleep(lockRetryInterval) {
+	deadline := time.Now().Add(timeout)
+	for {
 		err = unix.Flock(int(d.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 		switch {
 		case err == nil:
@@ -40,5 +41,6 @@ func lockDirectory(path string, timeout time.Duration) (*os.File, error) {
 		case time.Now().After(deadline):
 			return nil, errors.Join(fmt.Errorf("data directory %s: locked by another process", path), d.Close())
 		}
+		time.Sleep(lockRetryInterval)
 	}
 }

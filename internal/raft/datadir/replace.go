@@ -61,8 +61,12 @@ func (d *Dir) Replace(incarnation transport.Incarnation, cluster transport.Clust
 	if err != nil {
 		return errors.Join(fmt.Errorf("writing to %s: %w", next, err), os.RemoveAll(next))
 	}
-	d.incarnation, d.cluster, d.originalAddr = incarnation, cluster, d.addr
-	d.replaced, d.splitBrain, d.watched = replaced, nil, nil
+	d.incarnation = incarnation
+	d.cluster = cluster
+	d.originalAddr = d.addr
+	d.replaced = replaced
+	d.splitBrain = nil
+	d.watched = nil
 	if err = d.storeIdentity(d.buildIdentity(cluster, true)); err == nil {
 		err = d.finishReplace()
 	}

@@ -46,7 +46,8 @@ func (d *Dir) RaiseProtocolVersion(version uint8) error {
 	if version <= id.ProtocolVersion {
 		return nil // another Raft group raised it concurrently
 	}
-	id.ProtocolVersion, id.Release = version, d.release
+	id.ProtocolVersion = version
+	id.Release = d.release
 	if err := d.storeIdentity(id); err != nil {
 		return err
 	}
@@ -101,7 +102,8 @@ func (d *Dir) moveNewerReleaseFiles() error {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	switch id, err := readIdentity(d.identityPath()); {
+	id, err := readIdentity(d.identityPath())
+	switch {
 	case err != nil:
 		return nil // load reads the file again and handles the error
 	case id.ProtocolVersion <= protocol.Newest:
@@ -132,8 +134,9 @@ func eachFile(dir string, f func(path string) error) error {
 	files, err := os.ReadDir(dir)
 	for _, file := range files {
 		name := file.Name()
-		if err == nil && (strings.HasPrefix(name, "raft.db") || name == "snapshots" || name == "partitions" ||
-			name == "next") {
+		isLog := strings.HasPrefix(name, "raft.db")
+		isSubdirectory := name == "snapshots" || name == "partitions" || name == "next"
+		if err == nil && (isLog || isSubdirectory) {
 			err = f(filepath.Join(dir, name))
 		}
 	}

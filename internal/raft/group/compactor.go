@@ -82,7 +82,8 @@ func (c *compactor) isUrgent() bool { return c.forFollower.Load() || c.fsm.snaps
 func (c *compactor) compactNow(log logStore, limit int64) error {
 	config := c.node.raft.ReloadableConfig()
 	config.TrailingLogs = log.TailLen(limit / 2)
-	if c.forFollower.Swap(false) {
+	forFollower := c.forFollower.Swap(false)
+	if forFollower {
 		config.TrailingLogs = min(config.TrailingLogs, log.TailLen(log.Bytes()/2))
 	}
 	if err := c.node.raft.ReloadConfig(config); err != nil {

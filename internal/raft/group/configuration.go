@@ -138,7 +138,8 @@ func (s *changeScan) find(log raft.LogStore, committed uint64, last protocol.Log
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.last != last {
-		s.last, s.found = last, 0
+		s.last = last
+		s.found = 0
 		for index := last.Index; index > committed && s.found == 0; index-- {
 			var entry raft.Log
 			err := log.GetLog(index, &entry)

@@ -191,8 +191,11 @@ func (s *diskStorage) openSnapshots() (err error) {
 		s.logger.Warn("falling back to older snapshot", "event", "snapshot_fallback", "index",
 			snap.Index, "error", loadErr)
 	}
-	if err != nil || snap.Index == 0 || last == 0 || s.logContinues(snap, first, last) {
+	if err != nil {
 		return err
+	}
+	if snap.Index == 0 || last == 0 || s.logContinues(snap, first, last) {
+		return nil
 	}
 	// The previous process received a snapshot, but exited before it deleted the old log.
 	return s.log.DeleteRange(first, last)

@@ -33,7 +33,8 @@ func NewIdentity(name string, dir *datadir.Dir) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
-	id.Incarnation, id.Name = incarnation, originalName
+	id.Incarnation = incarnation
+	id.Name = originalName
 	id.cluster.Store(uint64(cluster))
 	return id, nil
 }

@@ -80,9 +80,10 @@ func (in *incomingSnapshot) addRecord(b []byte) error {
 	if shouldAccount {
 		in.setLimit(in.fsm.maxSnapshotSize())
 	}
-	if size := built.Used + in.builder.Overhead(); max(size, declaredSize) > in.limit+maxSnapshotOverhead {
-		return in.fsm.rejectOversized(max(size, declaredSize), in.limit)
-	} else if built.Used > in.limit {
+	if size := max(built.Used+in.builder.Overhead(), declaredSize); size > in.limit+maxSnapshotOverhead {
+		return in.fsm.rejectOversized(size, in.limit)
+	}
+	if built.Used > in.limit {
 		return in.fsm.rejectOversized(built.Used, in.limit)
 	}
 	if shouldAccount {
@@ -185,7 +186,8 @@ func (m *stateMachine) dropStateIfNeeded(minSize int64) {
 	if used == 0 || used+max(minSize, m.incoming.account.Used) <= m.budget().Entries {
 		return
 	}
-	last, snapshotEnd := m.lastPositionLocked(), m.incoming.meta.LogPosition
+	last := m.lastPositionLocked()
+	snapshotEnd := m.incoming.meta.LogPosition
 	if !last.Before(snapshotEnd) || last.Index+minSnapshotLead > snapshotEnd.Index {
 		return
 	}
@@ -264,7 +266,7 @@ func (m *stateMachine) checkSnapshot(req *raft.InstallSnapshotRequest) (included
 func (m *stateMachine) needsSnapshot() (last protocol.LogPosition, needs bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.stateDropped.Load() && !m.snapshotTooOld || m.incoming != nil {
+	if (!m.stateDropped.Load() && !m.snapshotTooOld) || m.incoming != nil {
 		return protocol.LogPosition{}, false
 	}
 	return m.lastPositionLocked(), true

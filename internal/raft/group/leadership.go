@@ -105,7 +105,8 @@ func (a *transferAttempts) add(term uint64, target transport.NodeID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.term != term {
-		a.term, a.targets = term, nil
+		a.term = term
+		a.targets = nil
 	}
 	if slices.Contains(a.targets, target) {
 		return false
@@ -119,20 +120,24 @@ func (a *transferAttempts) add(term uint64, target transport.NodeID) bool {
 // transfer itself. To limit those pauses, each voter is tried only once per term; once all have been tried,
 // the error is [ErrTransferAttempted]. An attempt that has started continues if ctx expires.
 func (l *Leadership) Transfer(ctx context.Context, voters ...transport.NodeID) error {
-	term, last := l.node.currentTerm(), l.node.raft.LastIndex()
-	if voters = l.attempts.untried(term, voters); len(voters) == 0 {
+	term := l.node.currentTerm()
+	last := l.node.raft.LastIndex()
+	voters = l.attempts.untried(term, voters)
+	if len(voters) == 0 {
 		if l.gate.closed.Load() {
 			return raft.ErrLeadershipTransferInProgress
 		}
 		return ErrTransferAttempted
 	}
 	var i int
-	if err := l.awaitStep(ctx, term, transferStepTimeout, func() bool {
+	err := l.awaitStep(ctx, term, transferStepTimeout, func() bool {
 		i = slices.IndexFunc(voters, func(id transport.NodeID) bool { return l.node.MatchIndex(id) >= last })
 		return i >= 0
-	}); errors.Is(err, errStepTimeout) {
+	})
+	if errors.Is(err, errStepTimeout) {
 		return errVotersLagging
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	result := make(chan error, 1)
@@ -172,9 +177,10 @@ func (l *Leadership) transfer(term uint64, to transport.NodeID) error {
 	if !l.attempts.add(term, to) {
 		return ErrTransferAttempted
 	}
-	if err := l.awaitStep(l.life.ctx, term, transferFlushTimeout, func() bool {
+	err := l.awaitStep(l.life.ctx, term, transferFlushTimeout, func() bool {
 		return l.gate.inFlight.Load() == 0 && l.node.MatchIndex(to) >= l.node.raft.LastIndex()
-	}); err != nil {
+	})
+	if err != nil {
 		return fmt.Errorf("replicating the last entries to %s: %w", to, err)
 	}
 	if !l.node.Servers().IsVoter(to) { // Raft would let a removed or demoted target campaign

@@ -331,7 +331,8 @@ func TestBlockedLeaderNominatesASuccessor(t *testing.T) {
 			}
 			return false
 		}))
-		go func() { _ = l.Configuration.AddNonvoter(transport.NewNodeID("d:1", 1)) }() // blocks the main loop in the observer
+		// This call blocks the main loop in the observer.
+		go func() { _ = l.Configuration.AddNonvoter(transport.NewNodeID("d:1", 1)) }()
 		for start := time.Now(); l.c.nominations.Load() == 0; time.Sleep(100 * time.Millisecond) {
 			if time.Since(start) > 8*time.Second {
 				t.Fatal("no voter was nominated within 8 s")

@@ -50,7 +50,8 @@ func (l *limits) demand() fsm.Demand { return l.state.Demand(l.clock.Now()) }
 // while the group's limit can still be raised. If operations were deferred since the last call,
 // Deferral also requests a higher limit.
 func (l *limits) Deferral() (d command.Deferral) {
-	b, committed := l.Budget(), l.state.Budget()
+	b := l.Budget()
+	committed := l.state.Budget()
 	if b.PinnedLimit == 0 && committed.PinnedLimit == 0 {
 		return 0 // the group does not share memory with other groups
 	}

@@ -136,11 +136,15 @@ func (s *memoryStorage) snapshotView() (snapshot.View, error) {
 	// Before the view existed, a batch needed memory only for its log entry. Now it needs the same amount
 	// again, because the view retains the values that the batch overwrites. Such a batch may already be in
 	// flight, so close and reopen the view until that much memory is free.
-	for start := time.Now(); ; {
+	start := time.Now()
+	for {
 		v, err := s.fsm.view()
-		if err != nil || s.space.free() >= s.space.lastBatchBytes.Load() ||
-			time.Since(start) > maxBatchDelay || s.life.ctx.Err() != nil {
-			return v, err
+		if err != nil {
+			return nil, err
+		}
+		batchFits := s.space.free() >= s.space.lastBatchBytes.Load()
+		if batchFits || time.Since(start) > maxBatchDelay || s.life.ctx.Err() != nil {
+			return v, nil
 		}
 		v.Close()
 		s.compactor.request()

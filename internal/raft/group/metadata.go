@@ -129,7 +129,8 @@ func (m *metadataRole) lastContact() time.Time {
 	if r == nil {
 		return time.Time{}
 	}
-	asFollower, asLeader := r.rpc.LastAppend(), r.quorumContact()
+	asFollower := r.rpc.LastAppend()
+	asLeader := r.quorumContact()
 	if asFollower.After(asLeader) {
 		return asFollower
 	}

@@ -61,7 +61,8 @@ func (v *outgoingSnapshot) finish() {
 
 // finishTransfer forgets the outgoing snapshot and unpins the log. The caller must hold m.mu.
 func (m *stateMachine) finishTransfer() {
-	if m.outgoing.Swap(nil) != nil {
+	previous := m.outgoing.Swap(nil)
+	if previous != nil {
 		m.log.Unpin()
 		m.storage.compactor.request() // which releases the log reserve
 	}

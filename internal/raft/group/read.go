@@ -61,7 +61,8 @@ func (g *Group) Read(ctx context.Context, t *fsm.Table, opts ReadOptions, key st
 			return Entry{}, err
 		}
 		var found Entry
-		switch e, v := t.Lookup(opts.Type, key); {
+		e, v := t.Lookup(opts.Type, key)
+		switch {
 		case v == nil:
 		case g.needsTimestamp(v.Expiry(), readTime):
 			if _, err := g.Writes.Barrier(ctx); err != nil {
@@ -95,7 +96,11 @@ func (g *Group) isExpired(expiry int64, linearizable bool) bool {
 // expiry lies between the last applied timestamp and readTime. If the read reported the entry as expired, a
 // later leader could still commit a batch with a timestamp before expiry, and the entry would reappear.
 func (g *Group) needsTimestamp(expiry, readTime int64) bool {
-	return readTime != 0 && expiry != 0 && (expiry <= readTime && expiry > g.State.Clock() || !g.Clock.Known())
+	if readTime == 0 || expiry == 0 {
+		return false
+	}
+	isBetween := expiry <= readTime && expiry > g.State.Clock()
+	return isBetween || !g.Clock.Known()
 }
 
 // A Cursor is a position in a scan of a map. The zero Cursor precedes all entries.

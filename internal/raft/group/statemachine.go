@@ -105,9 +105,11 @@ func (m *stateMachine) lastPosition() protocol.LogPosition {
 
 func (m *stateMachine) lastPositionLocked() protocol.LogPosition {
 	var entry raft.Log
-	if index, err := m.log.LastIndex(); err != nil || index == 0 || index < m.meta.Index {
+	index, err := m.log.LastIndex()
+	if err != nil || index == 0 || index < m.meta.Index {
 		return m.meta.LogPosition
-	} else if m.log.GetLog(index, &entry) != nil {
+	}
+	if m.log.GetLog(index, &entry) != nil {
 		return protocol.LogPosition{Term: math.MaxUint64} // unreadable: treat all snapshots as older
 	}
 	return protocol.LogPosition{Index: entry.Index, Term: entry.Term}
@@ -171,7 +173,8 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 	}
 	m.role.markSeen(m.id, log.Index)
 	m.applyFailed = true // cleared below, unless Apply panics or fails
-	start, version := time.Now(), m.state.ProtocolVersion()
+	start := time.Now()
+	version := m.state.ProtocolVersion()
 	err := m.state.Apply(log.Index, log.Data)
 	m.metrics.Applies.Add(time.Since(start), 1)
 	if err != nil {
@@ -183,7 +186,9 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 		m.onProtocolVersionChange(log.Index, version)
 	}
 	failpoint.At("entry applied", m.clock.Source)
-	m.meta.Index, m.meta.Term, m.snapshotTooOld = log.Index, log.Term, false
+	m.meta.Index = log.Index
+	m.meta.Term = log.Term
+	m.snapshotTooOld = false
 	m.lastApplied.Store(log.Index)
 	m.role.setClock(&m.time, m.state.Clock(), m.meta.LogPosition)
 	m.dropStateIfNeeded(0) // after setClock, which needs the timestamp that is stored in the state
@@ -235,8 +240,10 @@ type versionState struct {
 
 // onProtocolVersionChange is called after the entry at index changed the state's protocol version.
 func (m *stateMachine) onProtocolVersionChange(index uint64, oldVersion uint8) {
-	if m.version.since.Store(m.state.Clock()); m.state.ProtocolVersion() < oldVersion {
-		if m.version.downgradeIndex.Store(index); m.life.ctx.Err() == nil { // a stopped replica may have no Raft instance
+	m.version.since.Store(m.state.Clock())
+	if m.state.ProtocolVersion() < oldVersion {
+		m.version.downgradeIndex.Store(index)
+		if m.life.ctx.Err() == nil { // a stopped replica may have no Raft instance
 			m.storage.compactor.request()
 		}
 	}

@@ -29,7 +29,8 @@ func (g *Group) RaftStatus() RaftStatus {
 	status.Leader = string(leader)
 	status.Suffrage, status.Member = r.Suffrage()
 	if r.rpc.Superseded() {
-		status.State, status.Leader = raft.Follower, ""
+		status.State = raft.Follower
+		status.Leader = ""
 	} else if status.State == raft.Leader {
 		status.Leader = status.ID
 	}
@@ -44,7 +45,8 @@ func (g *Group) Checkpoints() (transport.ClusterID, []fsm.Checkpoint) {
 	if r == nil {
 		return 0, nil
 	}
-	cluster, checkpoints := r.Cluster(), g.State.Checkpoints()
+	cluster := r.Cluster()
+	checkpoints := g.State.Checkpoints()
 	if g.Replica() != r {
 		return 0, nil // the state may already belong to the next replica
 	}

@@ -71,7 +71,10 @@ func (k *timekeeper) isRecent(index, term uint64) bool {
 		return true
 	}
 	sample := k.leaderCommit.Load()
-	if sample == nil || k.isStale(sample) || term != sample.Term || term != k.term() || index <= sample.Index {
+	if sample == nil || k.isStale(sample) {
+		return false
+	}
+	if term != sample.Term || term != k.term() || index <= sample.Index {
 		return false
 	}
 	k.caughtUp.Store(true)

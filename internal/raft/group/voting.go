@@ -45,11 +45,12 @@ func (v *Voting) intercept(message any) (raft.RPCResponse, bool) {
 		return raft.RPCResponse{}, false
 	}
 	header := raft.RPCHeader{ProtocolVersion: raftrpc.ProtocolVersion}
+	term := v.node.currentTerm()
 	switch message.(type) {
 	case *raft.RequestVoteRequest:
-		return raft.RPCResponse{Response: &raft.RequestVoteResponse{RPCHeader: header, Term: v.node.currentTerm()}}, true
+		return raft.RPCResponse{Response: &raft.RequestVoteResponse{RPCHeader: header, Term: term}}, true
 	case *raft.RequestPreVoteRequest:
-		return raft.RPCResponse{Response: &raft.RequestPreVoteResponse{RPCHeader: header, Term: v.node.currentTerm()}}, true
+		return raft.RPCResponse{Response: &raft.RequestPreVoteResponse{RPCHeader: header, Term: term}}, true
 	}
 	return raft.RPCResponse{}, false
 }
@@ -61,8 +62,8 @@ func (v *Voting) onRejected(req *raft.RequestVoteRequest) {
 	if err := v.log.GetLog(v.node.raft.LastIndex(), &last); err != nil {
 		return // the log is being compacted; leave the election to Raft's timeouts
 	}
-	if m := v.membership.Load(); m != nil && (last.Term > req.LastLogTerm ||
-		last.Term == req.LastLogTerm && last.Index > req.LastLogIndex) {
+	isStale := last.Term > req.LastLogTerm || (last.Term == req.LastLogTerm && last.Index > req.LastLogIndex)
+	if m := v.membership.Load(); m != nil && isStale {
 		(*m).RejectedStaleCandidate()
 	}
 }

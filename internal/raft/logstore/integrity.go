@@ -124,12 +124,14 @@ func checkIntegrity(path string) (tx transaction, err error) {
 	defer f.Close() // read-only
 	c := integrityCheck{file: f}
 	err = catchPanic(func() (err error) {
-		if c.meta, err = newestMeta(f); err != nil {
+		c.meta, err = newestMeta(f)
+		if err != nil {
 			return err
 		}
 		c.read(int64(c.meta.Pages)*int64(c.meta.PageSize)-1, 1) // detect a truncated file
 		c.used = make([]bool, c.meta.Pages)
-		c.used[0], c.used[1] = true, true
+		c.used[0] = true
+		c.used[1] = true
 		c.readFreelist()
 		c.checkTree(c.meta.Root, nil)
 		if id := slices.Index(c.used, false); id >= 0 {
@@ -162,7 +164,8 @@ func (c *integrityCheck) markUsed(id uint64) {
 
 // readPage reads a page with its overflow pages.
 func (c *integrityCheck) readPage(id uint64) (pageHeader, []byte) {
-	offset, size := int64(id)*int64(c.meta.PageSize), int64(c.meta.PageSize)
+	offset := int64(id) * int64(c.meta.PageSize)
+	size := int64(c.meta.PageSize)
 	header := decode[pageHeader](c.read(offset, headerSize))
 	if header.ID != id {
 		panic(fmt.Sprintf("page %d identifies itself as page %d", id, header.ID))
@@ -176,9 +179,11 @@ func (c *integrityCheck) readPage(id uint64) (pageHeader, []byte) {
 // readFreelist marks the free pages as referenced, and returns their numbers in ascending order.
 func (c *integrityCheck) readFreelist() (free []uint64) {
 	header, p := c.readPage(c.meta.Freelist)
-	count, ids := uint64(header.Count), p[headerSize:]
+	count := uint64(header.Count)
+	ids := p[headerSize:]
 	if count == freelistOverflow {
-		count, ids = decode[uint64](ids), ids[8:]
+		count = decode[uint64](ids)
+		ids = ids[8:]
 	}
 	for i := range count {
 		free = append(free, decode[uint64](ids[8*i:]))
@@ -201,13 +206,15 @@ func (c *integrityCheck) checkElements(p, firstKey []byte) {
 	end := headerSize * (1 + int(header.Count))
 	for i := range int(header.Count) {
 		offset := headerSize * (1 + i)
-		branch, leaf := decode[branchElement](p[offset:]), decode[leafElement](p[offset:])
+		branch := decode[branchElement](p[offset:])
+		leaf := decode[leafElement](p[offset:])
 		if header.Kind != leafPage {
 			leaf = leafElement{Pos: branch.Pos, KeySize: branch.KeySize}
 		}
 		key := p[end:][:leaf.KeySize]
 		value := p[end+len(key):][:leaf.ValueSize]
-		if offset+int(leaf.Pos) != end || i == 0 && firstKey != nil && !bytes.Equal(key, firstKey) {
+		differsFromParent := i == 0 && firstKey != nil && !bytes.Equal(key, firstKey)
+		if offset+int(leaf.Pos) != end || differsFromParent {
 			panic(fmt.Sprintf("element %d of %d (key %x): invalid offset, or key does not match parent page", i,
 				header.Count, key))
 		}

@@ -61,9 +61,11 @@ func (r *Ring) Unpin() { r.Pin(0) }
 func (r *Ring) TailLen(bytes int64) uint64 {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	n, total := uint64(0), int64(0)
+	n := uint64(0)
+	total := int64(0)
 	for i := r.last; i != 0 && i >= r.first; i-- {
-		if total += Size(r.slot(i)); total > bytes {
+		total += Size(r.slot(i))
+		if total > bytes {
 			break
 		}
 		n++
@@ -138,7 +140,8 @@ func (r *Ring) StoreLogs(logs []*raft.Log) error {
 func (r *Ring) DeleteRange(lowest, highest uint64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	lowest, highest = max(lowest, r.first), min(highest, r.last)
+	lowest = max(lowest, r.first)
+	highest = min(highest, r.last)
 	if r.pin != 0 && lowest == r.first && highest < r.last {
 		highest = min(highest, r.pin-1)
 	}
@@ -154,7 +157,8 @@ func (r *Ring) DeleteRange(lowest, highest uint64) error {
 	}
 	switch {
 	case lowest == r.first && highest == r.last:
-		r.first, r.last = 0, 0
+		r.first = 0
+		r.last = 0
 	case lowest == r.first:
 		r.first = highest + 1
 	default:

@@ -69,9 +69,10 @@ func removeChecksums(log *raft.Log) (prev, sum uint32, err error) {
 	if n < 0 {
 		return 0, 0, corruptf("log entry %d has no checksums", log.Index)
 	}
-	prev, sum = binary.BigEndian.Uint32(log.Extensions[n:]),
-		binary.BigEndian.Uint32(log.Extensions[n+crc32.Size:])
-	if log.Extensions = log.Extensions[:n]; n == 0 {
+	prev = binary.BigEndian.Uint32(log.Extensions[n:])
+	sum = binary.BigEndian.Uint32(log.Extensions[n+crc32.Size:])
+	log.Extensions = log.Extensions[:n]
+	if n == 0 {
 		log.Extensions = nil
 	}
 	if sum != checksum(log, prev) {

@@ -167,7 +167,10 @@ func (l *leadership) nextBatch() []submission {
 	}
 	batch, room := l.dequeueBatch()
 	waiting := l.optional.size()
-	if waiting == 0 || room <= 0 || l.yieldsToTransfer() || l.followers.areBehind() {
+	if waiting == 0 || room <= 0 {
+		return batch
+	}
+	if l.yieldsToTransfer() || l.followers.areBehind() {
 		return batch
 	}
 	if len(batch) == 0 && l.commits.needsRoundTrip(waiting) {

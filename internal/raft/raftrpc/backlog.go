@@ -80,7 +80,8 @@ func lastIndex(q *raft.AppendEntriesRequest) uint64 { return q.PrevLogEntry + ui
 func requestAfter(q *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	next := *q
 	last := q.Entries[len(q.Entries)-1]
-	next.PrevLogEntry, next.PrevLogTerm = last.Index, last.Term
+	next.PrevLogEntry = last.Index
+	next.PrevLogTerm = last.Term
 	next.Entries = nil
 	return &next
 }

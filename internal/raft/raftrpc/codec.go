@@ -127,7 +127,8 @@ func unixNanos(t time.Time) int64 {
 func decode(kind rpc.Kind, sender raft.RPCHeader, b []byte,
 	snapshotSize int64) (cluster transport.ClusterID, message any, err error) {
 	d := &codec.Reader{Rest: b}
-	cluster, term := transport.ClusterID(d.Uint64("cluster")), d.Uint64("term")
+	cluster = transport.ClusterID(d.Uint64("cluster"))
+	term := d.Uint64("term")
 	switch kind {
 	case rpc.KindAppend:
 		message = decodeAppend(d, sender, term)
@@ -196,11 +197,14 @@ func decodeAppend(d *codec.Reader, sender raft.RPCHeader, term uint64) *raft.App
 	for i := range logs {
 		e := &logs[i]
 		q.Entries[i] = e
-		e.Index, e.Type, e.Term = q.PrevLogEntry+1+uint64(i), raft.LogType(d.Byte("type")), d.Uint64("term")
+		e.Index = q.PrevLogEntry + 1 + uint64(i)
+		e.Type = raft.LogType(d.Byte("type"))
+		e.Term = d.Uint64("term")
 		if at := int64(d.Uint64("time")); at != 0 {
 			e.AppendedAt = time.Unix(0, at)
 		}
-		extensions, data := int(d.Uint16("extensions")), int(d.Uint32("data"))
+		extensions := int(d.Uint16("extensions"))
+		data := int(d.Uint32("data"))
 		if extensions > 0 {
 			e.Extensions = d.Take("extensions", extensions)
 		}

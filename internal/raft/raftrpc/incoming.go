@@ -89,8 +89,8 @@ func (t *Transport) admits(cluster transport.ClusterID, q *rpc.Incoming, mayBloc
 		return false, false
 	}
 	k := t.lastSender.Load()
-	if t.cfg.IsMember == nil || k != nil && k.incarnation == q.Incarnation && k.addr == q.Addr &&
-		time.Now().Before(k.expires) {
+	isLastSender := k != nil && k.incarnation == q.Incarnation && k.addr == q.Addr
+	if t.cfg.IsMember == nil || (isLastSender && time.Now().Before(k.expires)) {
 		return true, false
 	}
 	if !t.cfg.IsMember(q.ID(), mayBlock) {
@@ -199,7 +199,8 @@ func (t *Transport) enqueue(q *rpc.Incoming, message any, mayBlock bool) (wouldB
 	call := raft.RPC{Command: message, Reader: q.Content, RespChan: respCh}
 	recordMetrics := func(error) {}
 	if q.Kind == rpc.KindSnapshot {
-		start, counted := time.Now(), &countingReader{Reader: q.Content}
+		start := time.Now()
+		counted := &countingReader{Reader: q.Content}
 		call.Reader = counted
 		recordMetrics = func(err error) { t.cfg.Metrics.Received.Add(counted.bytesRead.Load(), time.Since(start), err) }
 	}
@@ -290,7 +291,8 @@ func (t *Transport) awaitLogSpace(q *raft.AppendEntriesRequest, mayBlock bool) (
 		return true, nil
 	}
 	commitOnly := *q
-	commitOnly.Entries, commitOnly.LeaderCommitIndex = nil, min(q.LeaderCommitIndex, q.PrevLogEntry)
+	commitOnly.Entries = nil
+	commitOnly.LeaderCommitIndex = min(q.LeaderCommitIndex, q.PrevLogEntry)
 	if _, err := t.callLocal(t.ctx, &commitOnly, nil); err != nil {
 		return false, err
 	}

@@ -259,7 +259,8 @@ func (p *pipeline) deliver() (ok bool) {
 			return false
 		}
 		p.pending = p.pending[1:]
-		if p.rejected = !f.accepted; f.original == nil && f.accepted {
+		p.rejected = !f.accepted
+		if f.original == nil && f.accepted {
 			continue
 		}
 		select {

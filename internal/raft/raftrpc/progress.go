@@ -94,7 +94,8 @@ func (p *Progress) MinMatchIndex(first uint64) (index uint64, ok bool) {
 			delete(p.followers, id)
 		case c.matchIndex+1 < first:
 		case !ok || c.matchIndex < index:
-			index, ok = c.matchIndex, true
+			index = c.matchIndex
+			ok = true
 		}
 	}
 	return index, ok

@@ -175,7 +175,8 @@ func countFitting(entries []*raft.Log, limit int64) int {
 	limit = min(limit, maxMessageData)
 	size := int64(0)
 	for i, e := range entries {
-		if size += int64(len(e.Data)); i > 0 && size > limit {
+		size += int64(len(e.Data))
+		if i > 0 && size > limit {
 			return i
 		}
 	}
@@ -195,10 +196,12 @@ func isHeartbeat(q *raft.AppendEntriesRequest) bool {
 func (t *Transport) AppendEntries(server raft.ServerID, address raft.ServerAddress, q *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) (err error) {
 	defer panics.CatchError(t.cfg.Fail, &err)
-	id, target := transport.NodeID(server), transport.NodeID(address)
+	id := transport.NodeID(server)
+	target := transport.NodeID(address)
 	if isHeartbeat(q) {
 		r, err := t.call(t.ctx, target, rpc.KindHeartbeat, &request{cluster: t.cfg.Cluster(), term: q.Term})
-		if r.toAppendResponse(resp); err == nil {
+		r.toAppendResponse(resp)
+		if err == nil {
 			t.Progress.recordContact(id)
 		}
 		return err
@@ -264,11 +267,13 @@ func (t *Transport) mayBeStarting(err error) bool {
 
 // callVoter is like call, but retries for up to callTimeout while the recipient may be starting its replica.
 func (t *Transport) callVoter(to transport.NodeID, kind rpc.Kind, q *request) (reply, error) {
-	for start := time.Now(); ; wait.Sleep(t.ctx, startRetryInterval) {
+	start := time.Now()
+	for {
 		r, err := t.call(t.ctx, to, kind, q)
 		if !t.mayBeStarting(err) || time.Since(start) > callTimeout {
 			return r, err
 		}
+		wait.Sleep(t.ctx, startRetryInterval)
 	}
 }
 
@@ -319,7 +324,8 @@ func (t *Transport) RequestVote(_ raft.ServerID, target raft.ServerAddress, q *r
 		fields:    [3]uint64{q.LastLogIndex, q.LastLogTerm, transfer},
 		numFields: 3,
 	})
-	resp.Term, resp.Granted = r.term, r.success
+	resp.Term = r.term
+	resp.Granted = r.success
 	return err
 }
 
@@ -341,7 +347,8 @@ func (t *Transport) RequestPreVote(_ raft.ServerID, target raft.ServerAddress, q
 		fields:    [3]uint64{q.LastLogIndex, q.LastLogTerm},
 		numFields: 2,
 	})
-	resp.Term, resp.Granted = r.term, r.success
+	resp.Term = r.term
+	resp.Granted = r.success
 	return err
 }
 
@@ -353,11 +360,13 @@ func (t *Transport) RequestPreVote(_ raft.ServerID, target raft.ServerAddress, q
 func (t *Transport) InstallSnapshot(server raft.ServerID, address raft.ServerAddress, q *raft.InstallSnapshotRequest,
 	resp *raft.InstallSnapshotResponse, snapshot io.Reader) (err error) {
 	defer panics.CatchError(t.cfg.Fail, &err)
-	id, target := transport.NodeID(server), transport.NodeID(address)
+	id := transport.NodeID(server)
+	target := transport.NodeID(address)
 	if err := t.awaitFollower(id, target, q.Term, snapshot); err != nil {
 		return err
 	}
-	start, counted := time.Now(), &countingReader{Reader: snapshot}
+	start := time.Now()
+	counted := &countingReader{Reader: snapshot}
 	defer func() { t.cfg.Metrics.Sent.Add(counted.bytesRead.Load(), time.Since(start), err) }()
 	b, err := t.sendSnapshot(target, &request{cluster: t.cfg.Cluster(), term: q.Term,
 		fields: [3]uint64{q.LastLogIndex, q.LastLogTerm, q.ConfigurationIndex}, numFields: 3, payload: q.Configuration},
@@ -366,7 +375,9 @@ func (t *Transport) InstallSnapshot(server raft.ServerID, address raft.ServerAdd
 		return err
 	}
 	r, err := decodeReply(b, t.cfg.Term())
-	if resp.Term, resp.Success = r.term, r.success; r.success {
+	resp.Term = r.term
+	resp.Success = r.success
+	if r.success {
 		t.recordMatch(id, q.LastLogIndex)
 	}
 	return err

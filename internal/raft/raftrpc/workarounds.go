@@ -39,13 +39,15 @@ func NormalizeAppend(req *raft.AppendEntriesRequest, log raft.LogStore, lastAppl
 	case err != nil:
 	case first > req.PrevLogEntry:
 		skip(first - 1)
-		req.PrevLogEntry, req.PrevLogTerm = 0, 0
+		req.PrevLogEntry = 0
+		req.PrevLogTerm = 0
 	case first == 0:
 		// Call lastApplied only if the log is empty. It waits for a running Apply, which would block this
 		// connection and the leader's heartbeats on it.
 		if applied := lastApplied(); applied.Index > req.PrevLogEntry {
 			skip(applied.Index)
-			req.PrevLogEntry, req.PrevLogTerm = applied.Index, applied.Term
+			req.PrevLogEntry = applied.Index
+			req.PrevLogTerm = applied.Term
 		}
 	}
 }
