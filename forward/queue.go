@@ -87,13 +87,14 @@ func NewQueue(cfg Config) *Queue {
 		nextSeq:         1,
 		failFastCancels: make(map[context.Context]context.CancelCauseFunc),
 	}
-	if cfg.Clock.OnKnown == nil { // otherwise the sender polls the clock
-		cfg.Clock.OnKnown = func() { wait.Notify(q.wake) }
-	}
 	q.sweeper = panics.AfterFunc(cfg.Fail, time.Hour, q.sweep)
 	q.sweeper.Stop()
 	return q
 }
+
+// ClockKnown tells the queue that its clock has received its first timestamp, so that batches can be sent. Without this
+// call, the sender finds out by polling. It does not block.
+func (q *Queue) ClockKnown() { wait.Notify(q.wake) }
 
 // add appends an operation of about size bytes to the open batch. It returns the batch, the operation's
 // index in it, and a channel that is closed when the caller must check the batch.

@@ -22,7 +22,7 @@ type queueTest struct {
 }
 
 func newQueueTest(t *testing.T) *queueTest {
-	clock := clock.New(bubbleClock{time.Now()})
+	clock := clock.New(bubbleClock{time.Now()}, clock.Hooks{})
 	clock.Start(int64(time.Hour))
 	return &queueTest{T: t, Queue: NewQueue(Config{Clock: clock, Timeout: time.Minute}), conn: new(leaderConn)}
 }

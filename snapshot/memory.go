@@ -43,10 +43,10 @@ type MemoryStore struct {
 }
 
 // NewMemoryStore returns a store that calls openView to send a snapshot and build to receive one. A transfer
-// to a follower is aborted if it stalls for the given timeout.
+// to a follower is aborted if it stalls for the given timeout. fail is called to stop the node after a panic.
 func NewMemoryStore(openView func() (View, error), build func(*raft.SnapshotMeta) Builder,
-	timeout time.Duration) *MemoryStore {
-	return &MemoryStore{receiver: receiver{build: build}, openView: openView, timeout: timeout}
+	timeout time.Duration, fail func(error)) *MemoryStore {
+	return &MemoryStore{receiver: receiver{build: build, fail: fail}, openView: openView, timeout: timeout}
 }
 
 // Create implements [raft.SnapshotStore].
@@ -73,7 +73,7 @@ func (m *MemoryStore) List() ([]*raft.SnapshotMeta, error) {
 // streams the current state, so the returned index may be higher than the one the snapshot was
 // created with.
 func (m *MemoryStore) Open(id string) (found *raft.SnapshotMeta, state io.ReadCloser, err error) {
-	defer panics.CatchError(m.Fail, &err)
+	defer panics.CatchError(m.fail, &err)
 	if meta, rc, ok := m.openReceived(id); ok {
 		return meta, rc, nil
 	}
@@ -87,5 +87,5 @@ func (m *MemoryStore) Open(id string) (found *raft.SnapshotMeta, state io.ReadCl
 	}
 	meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex = view.Meta()
 	meta.Size = view.Size()
-	return &meta, newViewReader(view, m.timeout, m.Fail), nil
+	return &meta, newViewReader(view, m.timeout, m.fail), nil
 }

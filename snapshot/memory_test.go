@@ -33,7 +33,8 @@ func (v *view) Abort(err error) { v.aborted.Store(err != nil) }
 func (v *view) Close()          { v.closed++ }
 
 func storeOf(v *view) *snapshot.MemoryStore {
-	return snapshot.NewMemoryStore(func() (snapshot.View, error) { return v, nil }, new(builders).build, 10*time.Second)
+	open := func() (snapshot.View, error) { return v, nil }
+	return snapshot.NewMemoryStore(open, new(builders).build, 10*time.Second, nil)
 }
 
 func TestMemoryStoreSendsCurrentState(t *testing.T) {
@@ -90,7 +91,8 @@ func TestReceivedSnapshotIsSentAsCurrentState(t *testing.T) {
 
 func TestMemoryStoreOpenFails(t *testing.T) {
 	noView := errors.New("no view now")
-	s := snapshot.NewMemoryStore(func() (snapshot.View, error) { return nil, noView }, new(builders).build, time.Minute)
+	open := func() (snapshot.View, error) { return nil, noView }
+	s := snapshot.NewMemoryStore(open, new(builders).build, time.Minute, nil)
 	for _, id := range []string{"", "1-2-3"} {
 		if _, _, err := s.Open(id); !errors.Is(err, snapshot.ErrUnknown) {
 			t.Errorf("Open(%q) on an empty store = %v, want ErrUnknown", id, err)

@@ -25,8 +25,7 @@ type Builder interface {
 // receiver implements snapshot reception for both stores. Raft receives one snapshot at a time, and its
 // main loop reads it without a timeout, so the transport must cancel a stalled transfer.
 type receiver struct {
-	// Fail is called to stop the node after a panic. Set it just before Raft starts its goroutines.
-	Fail  func(error)
+	fail  func(error) // stops the node after a panic; if it is nil, the panic propagates
 	build func(*raft.SnapshotMeta) Builder
 
 	mu       sync.Mutex
@@ -125,7 +124,7 @@ func (s *sink) ID() string { return s.meta.ID }
 
 // Write implements raft.SnapshotSink.
 func (s *sink) Write(b []byte) (n int, err error) {
-	defer panics.CatchError(s.store.Fail, &err)
+	defer panics.CatchError(s.store.fail, &err)
 	if !s.local {
 		s.startBuilder()
 		if n, err := s.builder.Write(b); err != nil {
@@ -150,7 +149,7 @@ func (s *sink) startBuilder() {
 
 // Close implements raft.SnapshotSink. Raft closes a sink again after Persist.
 func (s *sink) Close() (err error) {
-	defer panics.CatchError(s.store.Fail, &err)
+	defer panics.CatchError(s.store.fail, &err)
 	if s.closed {
 		return nil
 	}
@@ -178,7 +177,7 @@ func (s *sink) finish() error {
 
 // Cancel implements raft.SnapshotSink.
 func (s *sink) Cancel() (err error) {
-	defer panics.CatchError(s.store.Fail, &err)
+	defer panics.CatchError(s.store.fail, &err)
 	if s.closed {
 		return nil
 	}

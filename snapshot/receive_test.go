@@ -54,7 +54,7 @@ func eachStore(t *testing.T, test func(t *testing.T, s receivingStore, built *bu
 	t.Helper()
 	t.Run("MemoryStore", func(t *testing.T) {
 		built := &builders{}
-		test(t, snapshot.NewMemoryStore(nil, built.build, time.Minute), built, t.TempDir())
+		test(t, snapshot.NewMemoryStore(nil, built.build, time.Minute, nil), built, t.TempDir())
 	})
 	t.Run("FileStore", func(t *testing.T) {
 		built, c := &builders{}, fileStoreConfig(t.TempDir())

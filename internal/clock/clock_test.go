@@ -218,7 +218,7 @@ func TestTimeContinuesFromPreviousLeader(t *testing.T) {
 // time.
 func TestCoarseClockStopsWithoutReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := New(Default())
+		c := New(Default(), Hooks{})
 		c.sourceMayJump = false
 		c.set(int64(time.Hour))
 		for range 3 {

@@ -174,12 +174,12 @@ func (s *diskStorage) openSnapshots() (err error) {
 		Build:    s.fsm.newSnapshotBuilder,
 		Finished: s.log.SetSnapshotIndex,
 		Timeout:  snapshotStallTimeout,
+		Fail:     s.life.handlePanic,
 		Log:      s.raftLogger,
 	})
 	if err != nil {
 		return err
 	}
-	s.snapshots.Fail = s.life.handlePanic
 	first, _ := s.log.FirstIndex() // cannot fail: Durable keeps both numbers in memory
 	last, _ := s.log.LastIndex()
 	snapshotIndex, err := s.log.SnapshotIndex()

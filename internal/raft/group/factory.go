@@ -227,7 +227,7 @@ func (f *replicaFactory) transportConfig(r *Replica) raftrpc.Config {
 		},
 		Term:           r.currentTerm,
 		Replicates:     r.isReplicatingTo,
-		Log:            func() raftrpc.LogReader { return r.raftLog },
+		Log:            r.raftLog,
 		MaxRequest:     f.limits.maxEntrySize,
 		HasLogSpace:    r.storage.canAppend,
 		Suspended:      r.Voting.isSuspended,

@@ -38,7 +38,7 @@ func newInstallFixture(t *testing.T, budget int64) *installFixture {
 		dir:             noDirectory{},
 		metrics:         new(metrics.Node),
 		state:           fsm.New(nil),
-		clock:           clock.New(clock.System{}),
+		clock:           clock.New(clock.System{}, clock.Hooks{}),
 		life:            newLifetime(func(err error) { t.Error(err) }, nil),
 		term:            func() uint64 { return 5 },
 		onRestored:      func() {},

@@ -36,8 +36,8 @@ func newMemoryStorage(cfg storageConfig) *storage {
 	s.compactor = newCompactor(cfg, s.compact)
 	s.space = newLogSpace(cfg, s.compactor)
 	s.log = logstore.NewRing(cfg.budget().LogLimit, s.compactor.request)
-	s.snapshots = snapshot.NewMemoryStore(s.snapshotView, cfg.fsm.newSnapshotBuilder, snapshotStallTimeout)
-	s.snapshots.Fail = cfg.life.handlePanic
+	s.snapshots = snapshot.NewMemoryStore(s.snapshotView, cfg.fsm.newSnapshotBuilder, snapshotStallTimeout,
+		cfg.life.handlePanic)
 	return &storage{
 		medium:    s,
 		log:       retainingLog{Ring: s.log, firstRetained: s.firstRetained},

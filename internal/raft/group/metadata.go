@@ -38,7 +38,6 @@ func NewMetadata(cfg MetadataConfig) *Group {
 	cfg.setDefaults()
 	m := &metadataRole{
 		origin:  uint64(transport.NewIncarnation()),
-		clock:   clock.New(cfg.Source),
 		budget:  new(atomic.Pointer[memory.Budget]),
 		current: new(currentReplica),
 		seen:    new(seenTracker),
@@ -51,8 +50,11 @@ func NewMetadata(cfg MetadataConfig) *Group {
 		maxEntrySize = func() int64 { return math.MaxInt64 } // the log is on disk
 	}
 	m.state = fsm.New(m.deliver)
-	m.clock.Fail = cfg.Panicked
-	m.clock.OnRewind = m.state.ChangeLogs.Resync
+	m.clock = clock.New(cfg.Source, clock.Hooks{
+		OnKnown:  func() { m.writes.ClockKnown() },
+		OnRewind: m.state.ChangeLogs.Resync,
+		Fail:     cfg.Panicked,
+	})
 	m.writes = forward.NewQueue(forward.Config{
 		Clock:        m.clock,
 		Timeout:      cfg.Timeout,

@@ -17,7 +17,7 @@ func (s *manualSource) Elapsed() time.Duration { return s.elapsed }
 // the leader reported to this node, or if it follows a recent entry.
 func TestIsRecent(t *testing.T) {
 	source := new(manualSource)
-	k := &timekeeper{term: func() uint64 { return 5 }, clock: clock.New(source)}
+	k := &timekeeper{term: func() uint64 { return 5 }, clock: clock.New(source, clock.Hooks{})}
 	if k.isRecent(100, 5) {
 		t.Error("isRecent = true before any leader has responded")
 	}

@@ -41,7 +41,7 @@ func newFullMachine(t *testing.T) *fullMachine {
 			dir:             noDirectory{},
 			metrics:         new(metrics.Node),
 			state:           fsm.New(nil),
-			clock:           clock.New(clock.Default()),
+			clock:           clock.New(clock.Default(), clock.Hooks{}),
 			life:            newLifetime(func(err error) { t.Error(err) }, nil),
 			term:            func() uint64 { return 1 },
 			budget:          func() memory.Budget { return memory.Budget{Entries: entries, Log: logShare} },

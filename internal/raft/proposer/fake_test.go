@@ -30,7 +30,7 @@ type fakeNode struct {
 
 // newProposer returns a proposer that runs on n. The time is frozen, and unknown at first.
 func (n *fakeNode) newProposer(state State) *Proposer {
-	n.clock = clock.New(frozenSource{})
+	n.clock = clock.New(frozenSource{}, clock.Hooks{})
 	return New(Config{
 		Log:     n,
 		Space:   n,

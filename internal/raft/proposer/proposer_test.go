@@ -29,7 +29,7 @@ func (frozenSource) Elapsed() time.Duration { return time.Minute }
 
 func TestIdleLeaderSleepsUntilNextExpiryOrTimestamp(t *testing.T) {
 	now := int64(time.Hour)
-	clock := clock.New(frozenSource{})
+	clock := clock.New(frozenSource{}, clock.Hooks{})
 	clock.Start(now)
 	const late = time.Millisecond // a timer that fires early would find no expired entry
 	for name, c := range map[string]struct {

@@ -33,7 +33,7 @@ type backlog struct {
 func (t *Transport) backlogOf(follower transport.NodeID, q *raft.AppendEntriesRequest) (b backlog, err error) {
 	b = backlog{cfg: &t.cfg, follower: follower}
 	if len(q.Entries) == MaxAppendEntries && t.cfg.Replicates(follower, q.Term) {
-		b.last, err = t.cfg.Log().LastIndex()
+		b.last, err = t.cfg.Log.LastIndex()
 	}
 	return b, err
 }
@@ -47,7 +47,7 @@ func (b backlog) fill(q *raft.AppendEntriesRequest) error {
 	if !b.follows(q) {
 		return nil
 	}
-	log := b.cfg.Log()
+	log := b.cfg.Log
 	free := min(b.cfg.MaxRequest(), maxMessageData)
 	for _, e := range q.Entries {
 		free -= int64(len(e.Data))

@@ -46,7 +46,7 @@ func TestPipelineSendsBacklog(t *testing.T) {
 					}
 					return nil
 				})
-				p.transport.cfg.Log = func() LogReader { return log }
+				p.transport.cfg.Log = log
 				p.transport.cfg.Replicates = func(transport.NodeID, uint64) bool { return !deposed }
 				q := &raft.AppendEntriesRequest{Term: 7}
 				for i := range uint64(MaxAppendEntries) {

@@ -59,8 +59,8 @@ type Config struct {
 	// Replicates reports whether this node is the leader in term and is still replicating its log to
 	// follower.
 	Replicates func(follower transport.NodeID, term uint64) bool
-	// Log returns the log that Raft replicates.
-	Log func() LogReader
+	// Log is the log that Raft replicates.
+	Log LogReader
 	// MaxRequest returns the maximum size in bytes of an AppendEntries request with several entries.
 	MaxRequest func() int64
 	// HasLogSpace reports whether the log can store the given number of bytes. If not, it triggers a
