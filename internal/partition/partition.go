@@ -215,7 +215,7 @@ func (p *Partition) lastContact() time.Time {
 	return last
 }
 
-// otherLogs implements [group.Config.OtherLogs].
+// otherLogs implements [group.PartitionConfig.OtherLogs].
 func (p *Partition) otherLogs() (bytes int64, useReserve bool) {
 	for _, q := range p.owner.All() {
 		if q != p {

@@ -77,18 +77,18 @@ func (s *logSpace) IsScarce() bool {
 // Await delays a batch of the given size until the log can hold it, and records the delay.
 func (s *logSpace) Await(ctx context.Context, bytes int) {
 	start := time.Now()
-	s.applyBackpressure(ctx, bytes)
+	s.delay(ctx, bytes)
 	if took := time.Since(start); took > time.Millisecond { // shorter durations are overhead, not waiting
 		s.metrics.LogWait.Add(int64(took))
 	}
 }
 
-// applyBackpressure applies backpressure to a batch of the given size. The delay starts when only a third of
+// delay applies backpressure to a batch of the given size. The delay starts when only a third of
 // the log budget is free. It grows to maxBatchDelay, or maxTransferDelay, as the free memory approaches
 // minFree, the point at which a snapshot transfer is aborted. If the batch does not fit at all,
-// applyBackpressure also waits for a compaction. That wait is limited to maxBatchDelay, because compaction may be
+// delay also waits for a compaction. That wait is limited to maxBatchDelay, because compaction may be
 // held up by a slow follower.
-func (s *logSpace) applyBackpressure(ctx context.Context, bytes int) {
+func (s *logSpace) delay(ctx context.Context, bytes int) {
 	third := s.budget().Log / 3
 	if free, withReserve := s.freeWithReserve(); free > 0 && free < third {
 		limit := maxBatchDelay
@@ -102,7 +102,12 @@ func (s *logSpace) applyBackpressure(ctx context.Context, bytes int) {
 	defer s.neededBytes.Store(0)
 	// This loop polls, because the logs of other groups free memory too, and each iteration repeats the request.
 	start := time.Now()
-	for s.free() < s.recordNeededBytes(bytes) && time.Since(start) < maxBatchDelay && ctx.Err() == nil {
+	for {
+		free := s.free()
+		needed := s.recordNeededBytes(bytes)
+		if free >= needed || time.Since(start) >= maxBatchDelay || ctx.Err() != nil {
+			return
+		}
 		s.compactor.request()
 		wait.Sleep(ctx, compactRetryInterval/10)
 	}
