@@ -20,19 +20,20 @@ import (
 // Shard is the part of a map in one Raft group: a whole replicated map, or one partition of a partitioned
 // map.
 type Shard struct {
-	Store    *Store
+	Store  *Store
+	Table  *fsm.Table
+	Target command.Target
+	Err    error // set in a placeholder for an unavailable shard; see [Map.Route]
+
 	counters *Counters
-	Table    *fsm.Table
-	Target   command.Target
+	pending  *invalidation.Set
+	opened   *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
+
+	// The fields below depend on the kind of Raft group; see newReplicatedShard and partitionRouter.newShard.
 	Group    raftGroup
+	Leases   *lease.Client
 	backend  backend
 	at       invalidation.Position
-	Leases   *lease.Client
-	Err      error // set in a placeholder for an unavailable shard; see [Map.Route]
-
-	pending *invalidation.Set
-
-	opened   *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
 	preparer *registry.Preparer
 }
 

@@ -31,20 +31,22 @@ const maxCallbackWait = 5 * time.Second
 
 // Store holds the state that all maps of a node share.
 type Store struct {
-	Log        hclog.Logger
 	Config     *config.Config
-	Counters   CounterSet
-	node       *node.Node
-	updates    updates
-	renewals   renewals
-	watchers   *watch.Registry
+	Log        hclog.Logger
 	LogLimiter loglimit.Limiter
+	Counters   CounterSet
+	Observer   Observer // must be set before the first call of Shared.Observe or InvalidateTags
 
-	Observer      Observer // must be set before the first call of Shared.Observe or InvalidateTags
-	shared        sync.Map // map name → *Shared
+	shared   sync.Map // map name → *Shared
+	updates  updates
+	renewals renewals
+
+	// Start sets the fields below.
+	node          *node.Node
 	registry      *registry.Client
 	invalidations *invalidation.Manager
 	tags          tagRemover
+	watchers      *watch.Registry
 
 	closed     atomic.Bool
 	goroutines panics.Group    // loads, updates, renewals, invalidations, the reconciler, and the watch dispatchers
@@ -55,7 +57,6 @@ type Store struct {
 // NewStore returns a store without a node. The caller must call Start.
 func NewStore(cfg *config.Config) *Store {
 	s := &Store{Config: cfg}
-	s.tags.pending.AllShards = true
 	s.goroutines.Fail = s.Fail
 	s.closing, s.cancel = context.WithCancel(context.Background())
 	return s
@@ -83,10 +84,11 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 		LogLimiter: &s.LogLimiter,
 	})
 	s.tags.node = n
+	s.tags.pending.AllShards = true
 	s.tags.queues = s.invalidations
-	s.node.MetadataState().Local.OnShrink(s.invalidations.Shrink)
-	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.node.Readiness.Readable,
-		IsExpired: s.node.Expired, Fail: s.Fail}
+	n.MetadataState().Local.OnShrink(s.invalidations.Shrink)
+	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: n.Readiness.Readable,
+		IsExpired: n.Expired, Fail: s.Fail}
 	s.registry = registry.NewClient(registryNode{n}, n.MetadataState().Registry, s.Log, &s.LogLimiter)
 	s.Go(func() { s.registry.Run(s.closing) })
 	return n, nil
