@@ -13,18 +13,18 @@ import (
 
 // This file connects package registry to the node.
 
-// registryNode is a node as a [registry.Node].
-type registryNode struct{ *node.Node }
+// registryReplicas are the [registry.Replicas] of a node.
+type registryReplicas struct{ node *node.Node }
 
-func (n registryNode) Readable() error { return n.Readiness.Readable() }
+func (r *registryReplicas) Readable() error { return r.node.Readiness.Readable() }
 
-func (n registryNode) HasMap(id fsm.MapID) bool {
-	t := n.Find(id.Name)
+func (r *registryReplicas) HasMap(id fsm.MapID) bool {
+	t := r.node.Find(id.Name)
 	return t != nil && t.Is(id.Type)
 }
 
-func (n registryNode) Partitions() []registry.Partition {
-	return registryPartitions(n.Node.Partitions().All())
+func (r *registryReplicas) Partitions() []registry.Partition {
+	return registryPartitions(r.node.Partitions().All())
 }
 
 // registryPartition is a partition as a [registry.Partition].

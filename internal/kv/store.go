@@ -89,7 +89,7 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 	n.MetadataState().Local.OnShrink(s.invalidations.Shrink)
 	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: n.Readiness.Readable,
 		IsExpired: n.Expired, Fail: s.Fail}
-	s.registry = registry.NewClient(registryNode{n}, n.MetadataState().Registry, s.Log, &s.LogLimiter)
+	s.registry = registry.NewClient(n, &registryReplicas{n}, n.MetadataState().Registry, s.Log, &s.LogLimiter)
 	s.Go(func() { s.registry.Run(s.closing) })
 	return n, nil
 }

@@ -38,6 +38,10 @@ type Node interface {
 	Departed() func(command.Process) bool
 	// Outage returns a nonzero number while the metadata group has no reachable leader.
 	Outage() uint64
+}
+
+// Replicas are this node's replicas of the Raft groups.
+type Replicas interface {
 	// Readable returns nil if the node holds its cluster's state.
 	Readable() error
 	// HasMap reports whether a map exists in the metadata group.
@@ -74,9 +78,10 @@ type Client struct {
 }
 
 // NewClient returns a client. The caller must call Run.
-func NewClient(n Node, state State, log hclog.Logger, logLimiter *loglimit.Limiter) *Client {
+func NewClient(n Node, replicas Replicas, state State, log hclog.Logger,
+	logLimiter *loglimit.Limiter) *Client {
 	return &Client{
-		metadata: &metadataGroup{n, state},
+		metadata: &metadataGroup{n, replicas, state},
 		maps: &openMaps{
 			log:        log,
 			logLimiter: logLimiter,
@@ -112,7 +117,7 @@ func (c *Client) Override(ctx context.Context, id fsm.MapID, options []command.O
 	// Apply any outstanding registration or retirement first. If it were applied after the override, it
 	// would change the declared values, which cancels the override.
 	m := c.maps.get(id, c.metadata)
-	if m.needsRegistration(c.metadata.Process()) {
+	if m.needsRegistration(c.metadata.node.Process()) {
 		if err := m.register(ctx); err != nil {
 			return errs.NotSent(err)
 		}
@@ -120,7 +125,7 @@ func (c *Client) Override(ctx context.Context, id fsm.MapID, options []command.O
 	if err := c.metadata.retireDeparted(ctx); err != nil {
 		return errs.NotSent(err)
 	}
-	outcome, err := c.metadata.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+	outcome, err := c.metadata.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
 		target := command.Target{Type: id.Type, Name: id.Name}
 		return command.AppendOverride(dst, timeout, target, command.OptionSet{}.With(options...))
 	})

@@ -179,7 +179,7 @@ func (c *cluster) wantRegistrants(id fsm.MapID, want ...string) {
 	}
 }
 
-// A process is a Client and its [registry.Node].
+// A process is a Client and its [registry.Node] and [registry.Replicas].
 type process struct {
 	*registry.Client
 	cluster *cluster
@@ -197,7 +197,7 @@ func (c *cluster) join(member string) *process {
 		p.id = command.Process{Member: member, Origin: c.processes}
 	})
 	log := hclog.New(&hclog.LoggerOptions{Output: &p.log})
-	p.Client = registry.NewClient(p, c.state.Registry, log, new(loglimit.Limiter))
+	p.Client = registry.NewClient(p, p, c.state.Registry, log, new(loglimit.Limiter))
 	return p
 }
 

@@ -136,7 +136,7 @@ func (m *Map) SchemaInUse(version uint32) bool {
 	})
 }
 
-func (m *Map) registration() fsm.Registration { return m.metadata.Registration(m.id) }
+func (m *Map) registration() fsm.Registration { return m.metadata.state.Registration(m.id) }
 
 // needsRegistration reports whether the local replica lacks this process's declaration. A declaration
 // without options and schema versions needs to be registered only if the map currently has declared
@@ -159,8 +159,8 @@ func (m *Map) needsRegistration(self command.Process) bool {
 // register submits the declaration, and waits until this node has applied it.
 func (m *Map) register(ctx context.Context) error {
 	for {
-		self := m.metadata.Process()
-		outcome, err := m.metadata.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+		self := m.metadata.node.Process()
+		outcome, err := m.metadata.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
 			d := *m.declaration.Load() // loaded only when the operation is queued, so that the newest one wins
 			d.Process = self
 			return command.AppendRegister(dst, timeout, command.Target{Type: m.id.Type, Name: m.id.Name}, &d)
@@ -170,7 +170,7 @@ func (m *Map) register(ctx context.Context) error {
 			return err
 		case outcome.Code != command.Applied:
 			return fmt.Errorf("%w: too many processes have the map open", errs.ErrTooLarge)
-		case m.metadata.Process() == self: // otherwise the node rejoined in the meantime
+		case m.metadata.node.Process() == self: // otherwise the node rejoined in the meantime
 			return nil
 		}
 	}
@@ -182,7 +182,7 @@ func (m *Map) isSettled() bool {
 	if m.declaration.Load() == nil {
 		m.declare(nil)
 	}
-	return m.metadata.Readable() == nil && !m.isStale()
+	return m.metadata.replicas.Readable() == nil && !m.isStale()
 }
 
 // settle updates the map's options in the metadata group to those of the running processes. Registering
@@ -198,14 +198,14 @@ func (m *Map) settle(ctx context.Context) error {
 // registered, and the processes that have left the cluster were removed.
 func (m *Map) isStale() bool {
 	r := m.registration()
-	self := m.metadata.Process()
+	self := m.metadata.node.Process()
 	if !m.declaration.Load().Options.IsEmpty() && m.needsRegistration(self) {
 		return true
 	}
 	if r.Declared.IsEmpty() {
 		return false
 	}
-	departed := m.metadata.Departed()
+	departed := m.metadata.node.Departed()
 	return r.Declared != r.DeclaredBy(func(p command.Process) bool { return !departed(p) && !isRestartOf(self, p) })
 }
 

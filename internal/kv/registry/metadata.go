@@ -15,14 +15,15 @@ const maxRetired = 128
 
 // metadataGroup is the metadata group as this node sees it, with the operations that concern no single [Map].
 type metadataGroup struct {
-	Node
-	State
+	node     Node
+	replicas Replicas
+	state    State
 }
 
 // retireDeparted retires the processes that are no longer members.
 func (g *metadataGroup) retireDeparted(ctx context.Context) error {
-	processes := processesOf(g.Registrations())
-	return g.retire(ctx, processes, g.Departed())
+	processes := processesOf(g.state.Registrations())
+	return g.retire(ctx, processes, g.node.Departed())
 }
 
 // processesOf returns the processes that have any map open.
@@ -52,7 +53,7 @@ func (g *metadataGroup) retire(ctx context.Context, processes []command.Process,
 	if len(departed) == 0 {
 		return nil
 	}
-	_, err := g.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+	_, err := g.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
 		return command.AppendRetire(dst, timeout, departed)
 	})
 	return err
@@ -61,9 +62,9 @@ func (g *metadataGroup) retire(ctx context.Context, processes []command.Process,
 // pushOptions sends a partitioned map's effective options to partition p, with the limits divided by the
 // number of partitions n.
 func (g *metadataGroup) pushOptions(ctx context.Context, id fsm.MapID, p Partition, n int) error {
-	cluster := g.Cluster()
-	options, index := g.OptionsAt(id)
-	if cluster == 0 || cluster != g.Cluster() {
+	cluster := g.node.Cluster()
+	options, index := g.state.OptionsAt(id)
+	if cluster == 0 || cluster != g.node.Cluster() {
 		return fmt.Errorf("%w: node is joining a cluster", errs.ErrNoLeader)
 	}
 	target := command.Target{Type: id.Type.EntryType(), Name: id.Name}

@@ -69,7 +69,7 @@ func (r *reconciler) run(ctx context.Context) {
 // attempt runs step, unless the node has an outage or cannot serve local reads. If step is skipped or
 // fails, the next tick rescans the registry.
 func (r *reconciler) attempt(ctx context.Context, step func(context.Context) error) {
-	if r.metadata.Outage() != 0 || r.metadata.Readable() != nil {
+	if r.metadata.node.Outage() != 0 || r.metadata.replicas.Readable() != nil {
 		r.scanned = false
 	} else if err := step(ctx); err != nil {
 		r.scanned = false
@@ -78,15 +78,15 @@ func (r *reconciler) attempt(ctx context.Context, step func(context.Context) err
 }
 
 func (r *reconciler) reconcile(ctx context.Context) error {
-	self := r.metadata.Process()
-	cluster := r.metadata.Cluster()
+	self := r.metadata.node.Process()
+	cluster := r.metadata.node.Cluster()
 	if self != r.self || cluster != r.cluster {
 		r.self = self
 		r.cluster = cluster
 		r.joinedAt = time.Now()
 		r.scanned = false
 	}
-	if changes := r.metadata.Changes(); !r.scanned || changes != r.registryChanges {
+	if changes := r.metadata.state.Changes(); !r.scanned || changes != r.registryChanges {
 		r.scanned = true
 		r.registryChanges = changes
 		// Register before retiring, so that a restarted process replaces its predecessor's declarations in
@@ -100,7 +100,7 @@ func (r *reconciler) reconcile(ctx context.Context) error {
 }
 
 func (r *reconciler) register(ctx context.Context, open []*Map) error {
-	self := r.metadata.Process()
+	self := r.metadata.node.Process()
 	open = slices.DeleteFunc(open, func(m *Map) bool { return !m.needsRegistration(self) })
 	for batch := range slices.Chunk(open, registerBatch) {
 		results := panics.ForEach(batch, func(_ int, m *Map) error { return m.register(ctx) })
@@ -112,7 +112,7 @@ func (r *reconciler) register(ctx context.Context, open []*Map) error {
 }
 
 func (r *reconciler) scan() {
-	all := r.metadata.Registrations()
+	all := r.metadata.state.Registrations()
 	r.processes = processesOf(all)
 	r.partitioned = nil
 	for id, registration := range all {
@@ -129,8 +129,8 @@ func (r *reconciler) retireObsolete(ctx context.Context) error {
 		return nil
 	}
 	departed := func(command.Process) bool { return false }
-	if r.metadata.IsLeader() {
-		departed = r.metadata.Departed()
+	if r.metadata.node.IsLeader() {
+		departed = r.metadata.node.Departed()
 	}
 	isObsolete := func(p command.Process) bool { return departed(p) || isRestartOf(r.self, p) }
 	return r.metadata.retire(ctx, r.processes, isObsolete)
@@ -141,16 +141,16 @@ func (r *reconciler) updatePartitions(ctx context.Context) error {
 	if len(r.partitioned) == 0 {
 		return nil
 	}
-	parts := r.metadata.Partitions()
+	parts := r.metadata.replicas.Partitions()
 	if len(parts) == 0 {
 		return nil
 	}
 	var results []error
 	for _, id := range r.partitioned {
-		if !r.metadata.HasMap(id) {
+		if !r.metadata.replicas.HasMap(id) {
 			continue
 		}
-		want := splitLimits(r.metadata.Registration(id).Options(), len(parts))
+		want := splitLimits(r.metadata.state.Registration(id).Options(), len(parts))
 		shard := fsm.MapID{Name: id.Name, Type: id.Type.EntryType()}
 		var stale []Partition
 		for _, p := range parts {
