@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+	"sync"
 
 	"github.com/hashicorp/raft"
 )
@@ -101,10 +102,18 @@ func TrimIncarnation(text string) string {
 	return name
 }
 
-var nodeIDPattern = regexp.MustCompile(`(?:\[[\w:.%]+\]|[\w.-]+)(?::\d+)?/[0-9a-f]{16}\b`)
+// nodeIDPattern is compiled on first use. An initializer, even sync.OnceValue, would link package regexp into every
+// program, although only the admin handler and the CLI need it.
+var (
+	nodeIDPattern        *regexp.Regexp
+	compileNodeIDPattern sync.Once
+)
 
 // ReplaceNodeIDs replaces each node ID that occurs in text with replace(id).
 func ReplaceNodeIDs(text string, replace func(id string) string) string {
+	compileNodeIDPattern.Do(func() {
+		nodeIDPattern = regexp.MustCompile(`(?:\[[\w:.%]+\]|[\w.-]+)(?::\d+)?/[0-9a-f]{16}\b`)
+	})
 	return nodeIDPattern.ReplaceAllStringFunc(text, replace)
 }
 
