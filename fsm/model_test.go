@@ -239,8 +239,11 @@ func (m *model) applyOp(r request) command.Result {
 	}
 	switch r.kind {
 	case command.Increment:
-		if exists && e.format.Conflicts(r.target.Format) {
-			return command.Result{Code: command.SchemaMismatch, Version: uint64(e.format.Schema())}
+		if exists && !r.target.Format.CanRead(e.format) {
+			return command.Result{Code: command.SchemaMismatch, Version: uint64(e.format)}
+		}
+		if exists {
+			r.target.Format = r.target.Format.WithMarkOf(e.format)
 		}
 		if exists && value.Encoding(e.format.Encoding()) == value.Raw {
 			return command.Result{Code: command.NotInteger}

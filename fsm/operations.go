@@ -128,13 +128,14 @@ func (x *executor) increment(s *mapState, op *command.Op) command.Result {
 	var old []byte
 	if _, v := s.findLive(op.Key); v != nil {
 		switch f := v.Format(); {
-		case f.Conflicts(op.Format):
-			return command.Result{Code: command.SchemaMismatch, Version: uint64(f.Schema())}
+		case !op.Format.CanRead(f):
+			return command.Result{Code: command.SchemaMismatch, Version: uint64(f)}
 		case value.Encoding(f.Encoding()) == value.Raw:
 			return command.Result{Code: command.NotInteger}
 		}
 		old = v.Bytes()
 		op.Tags = v.Tags()
+		op.Format = op.Format.WithMarkOf(v.Format())
 	}
 	encoded, sum, err := value.Integer(op.Integer).Add(x.buffer[:0], old, op.Delta)
 	x.buffer = encoded

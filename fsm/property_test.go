@@ -127,6 +127,9 @@ func (h *history) randomRequest() request {
 		if r.target.Format = command.NewFormat(uint8(h.IntN(3))); h.IntN(2) == 0 {
 			r.target.Format = r.target.Format.WithSchema(h.Uint32N(2))
 		}
+		if h.IntN(4) == 0 {
+			r.target.Format = r.target.Format.WithMark()
+		}
 	}
 	switch r.kind {
 	case command.SetIfVersion, command.DeleteIfVersion:

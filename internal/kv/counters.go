@@ -21,7 +21,7 @@ type Counters struct {
 	Durations    atomic.Pointer[durations] // the age-related options of the last handle that set any; nil if none did
 	Loads
 
-	Mismatches   counter                  // values that reads and updates found to have another schema version
+	Mismatches   counter                  // foreign values that reads and updates have found
 	LastMismatch atomic.Pointer[Mismatch] // the latest such value; updated at most about once a second
 }
 

@@ -66,16 +66,17 @@ func (r *reader) recheckExpiry(found store.Found) store.Found {
 
 // decodesDirectly reports whether a value of format f needs no [SchemaChecker.Adapt].
 func (r *reader) decodesDirectly(f command.Format) bool {
-	return f == r.format || (f.Encoding() == r.format.Encoding() && !f.Conflicts(r.format))
+	return f == r.format || (f.Encoding() == r.format.Encoding() && r.format.CanRead(f))
 }
 
 // sharedValue returns the *decodedAs in found if this reader may use it, and otherwise nil. The caller checks its
 // type.
 func (r *reader) sharedValue(found store.Found) any {
-	if found.Decoded == nil || !r.sharesValues || found.Decoded.Format != r.format {
+	d := found.Decoded
+	if d == nil || !r.sharesValues || (d.Format != r.format && d.Format != r.format.WithMark()) {
 		return nil
 	}
-	return found.Decoded.Value
+	return d.Value
 }
 
 // share measures found.Decoded, and adds it to the read table. variable points to its value field. A value whose
@@ -87,6 +88,6 @@ func (r *reader) share(table *fsm.Table, found store.Found, variable any) {
 	}
 	// The record and the variable are a single allocation.
 	allocated := func(pointer any) int64 { return store.AllocSize(int(reflect.TypeOf(pointer).Elem().Size())) }
-	found.Decoded.Format = r.format
+	found.Decoded.Format = r.format.WithMarkOf(found.Value.Format())
 	table.Admit(found, bytes-allocated(variable)+allocated(found.Decoded.Value))
 }

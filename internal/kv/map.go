@@ -186,18 +186,17 @@ func (m *Map) isEventual() bool { return !m.guarantee.Linearizable && !m.guarant
 // HasTags reports whether the map was opened with a TagsFunc.
 func (m *Map) HasTags() bool { return m.Schema.tagsFunc != nil }
 
-// A Signature identifies the key and value types of a map, its format and its use of tags. A value that was loaded
-// for one map is valid for another with an equal signature.
+// A Signature identifies the key and value types of a map, and its format. A value that was loaded for one map is
+// valid for another with an equal signature.
 type Signature struct {
 	valueType reflect.Type
 	format    command.Format
 	kind      command.MapType
-	hasTags   bool
 }
 
 // Signature returns the map's signature.
 func (m *Map) Signature() Signature {
-	return Signature{m.Schema.ValueType, m.Target.Format, m.Target.Type, m.HasTags()}
+	return Signature{m.Schema.ValueType, m.Target.Format, m.Target.Type}
 }
 
 // CheckValue returns an error if v could not be encoded, carries invalid tags, or exceeds the maximum size.

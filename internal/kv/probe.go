@@ -78,8 +78,8 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	return err == nil
 }
 
-// FindForeign returns the entry under key in the local replica if it was written with another schema version,
-// which [Typed.Get] reports as a miss.
+// FindForeign returns the entry under key in the local replica if it is foreign, which [Typed.Get] reports as a
+// miss.
 func (m *Map) FindForeign(key string) (e group.Entry, ok bool) {
 	if !m.mayReadLocally(key) {
 		return e, false

@@ -18,7 +18,7 @@ import (
 type RefreshSchedule struct {
 	node   *node.Node
 	after  time.Duration  // RefreshAfter, or 0
-	format command.Format // entries that conflict with it are never due
+	format command.Format // the map's; entries that it cannot read are never due
 }
 
 // IsDue reports whether an entry is due for a refresh. An entry becomes due at a pseudorandom point in the
@@ -26,7 +26,7 @@ type RefreshSchedule struct {
 // spreads out the refreshes of keys that were loaded together. The point depends on the entry's key and
 // version, so all nodes agree on it.
 func (s *RefreshSchedule) IsDue(e group.Entry) bool {
-	if s.after == 0 || !e.Found() || s.format.Conflicts(e.Format) {
+	if s.after == 0 || !e.Found() || !s.format.CanRead(e.Format) {
 		return false
 	}
 	earliest, latest := s.dueBetween(store.Birth(e.Birth), e.Expiry)

@@ -70,7 +70,10 @@ func (s Schema) apply(opts MapOptions) (Schema, error) {
 func (s Schema) format() command.Format {
 	f := command.NewFormat(uint8(s.Plan.Encoding()))
 	if s.Versioned {
-		return f.WithSchema(s.SchemaVersion)
+		f = f.WithSchema(s.SchemaVersion)
+	}
+	if s.tagsFunc != nil {
+		f = f.WithMark()
 	}
 	return f
 }
@@ -90,54 +93,59 @@ type SchemaChecker struct {
 	logLimiter *loglimit.Limiter
 }
 
-// IsForeign reports whether a value was written with another schema version. Such values and their entries
-// are called foreign.
-func (c *SchemaChecker) IsForeign(f command.Format) bool { return c.format.Conflicts(f) }
+// IsForeign reports whether a value was written with another schema version, or without the TagsFunc that the handle
+// requires. Such values and their entries are called foreign.
+func (c *SchemaChecker) IsForeign(f command.Format) bool { return !c.format.CanRead(f) }
 
 // SchemaInUse reports whether a running process has the map open with this schema version.
 func (c *SchemaChecker) SchemaInUse(version uint32) bool { return c.opened.SchemaInUse(version) }
 
-// IsContested reports whether e is foreign, and a running process still uses its schema version, as during
+// IsContested reports whether e has another schema version, and a running process still uses that version, as during
 // a rolling upgrade. A load must not replace such an entry, or the old and new releases of the application
-// would keep replacing each other's values.
+// would keep replacing each other's values. An entry that only lacks the mark is not contested, because its writer
+// can read the replacement.
 func (c *SchemaChecker) IsContested(e group.Entry) bool {
-	return e.Found() && c.IsForeign(e.Format) && c.SchemaInUse(e.Format.Schema())
+	return e.Found() && !c.format.SharesSchema(e.Format) && c.SchemaInUse(e.Format.Schema())
 }
 
 // Adapt returns a stored value in the map's own encoding. It fails for a foreign value.
 func (c *SchemaChecker) Adapt(f command.Format, data []byte) ([]byte, error) {
 	switch own := c.format; {
-	case own.Conflicts(f):
-		return nil, schemaError{f.Schema(), own.Schema()}
+	case !own.CanRead(f):
+		return nil, schemaError{f, own}
 	case f.Encoding() == own.Encoding() || c.untyped:
 		return data, nil
 	}
 	return c.encoding.Transcode(data)
 }
 
-// schemaError reports a value that was written with another schema version.
-type schemaError struct{ stored, own uint32 }
+// schemaError reports a foreign value.
+type schemaError struct{ stored, own command.Format }
 
 func (e schemaError) Error() string {
+	if e.own.SharesSchema(e.stored) {
+		return fmt.Sprintf("%v: value was written without TagsFunc, and this map has one", errs.ErrMapMismatch)
+	}
 	return fmt.Sprintf("%v: value was written with SchemaVersion(%d), and this map has version %d", errs.ErrMapMismatch,
-		e.stored, e.own)
+		e.stored.Schema(), e.own.Schema())
 }
 
 func (schemaError) Unwrap() error { return errs.ErrMapMismatch }
 
-// Mismatch describes a recent read of a value with another schema version.
+// Mismatch describes a recent read of a foreign value.
 type Mismatch struct {
 	At          time.Time
 	Type        reflect.Type
-	Stored, Own uint32
+	Stored, Own command.Format
 }
+
+// LacksMark reports whether the value was written without a TagsFunc, and read through a map with one.
+func (m *Mismatch) LacksMark() bool { return m.Own.Marked() && !m.Stored.Marked() }
 
 // noteForeign is noteMismatch for a foreign value of format f.
-func (c *SchemaChecker) noteForeign(f command.Format) {
-	c.noteMismatch(schemaError{f.Schema(), c.format.Schema()})
-}
+func (c *SchemaChecker) noteForeign(f command.Format) { c.noteMismatch(schemaError{f, c.format}) }
 
-// noteMismatch counts a value with another schema version, and logs it at most once a minute.
+// noteMismatch counts a foreign value, and logs it at most once a minute.
 func (c *SchemaChecker) noteMismatch(e schemaError) {
 	c.counters.Mismatches.add()
 	if last := c.counters.LastMismatch.Load(); last != nil && last.Type == c.valueType &&
@@ -145,9 +153,13 @@ func (c *SchemaChecker) noteMismatch(e schemaError) {
 		return // keep this cheap: during a rolling upgrade, most reads may find a mismatch
 	}
 	c.counters.LastMismatch.Store(&Mismatch{time.Now(), c.valueType, e.stored, e.own})
-	if values := c.valueType.String(); c.logLimiter.Allow("schema\n" + c.name + "\n" + values) {
-		c.log.Warn("ignoring entries that were written with another schema version", "event", "schema_mismatch",
-			"map", c.name, "type", values, "schema_version", e.own, "stored_version", e.stored)
+	message := "ignoring entries that were written with another schema version"
+	if e.own.SharesSchema(e.stored) {
+		message = "ignoring entries that were written without TagsFunc"
+	}
+	if values := c.valueType.String(); c.logLimiter.Allow(message + "\n" + c.name + "\n" + values) {
+		c.log.Warn(message, "event", "schema_mismatch", "map", c.name, "type", values,
+			"schema_version", e.own.Schema(), "stored_version", e.stored.Schema())
 	}
 }
 
@@ -172,9 +184,8 @@ func (c *SchemaChecker) unreadableError(err error) error {
 	return fmt.Errorf("%w: value is not a valid %s: %w", errs.ErrMapMismatch, c.valueType, err)
 }
 
-// isVisible reports whether watchers should see a change. They do not see foreign values, which were
-// written with another schema version. If a foreign value replaces a visible one, isVisible rewrites the
-// change into a deletion and reports true.
+// isVisible reports whether watchers should see a change. They do not see foreign values. If a foreign value
+// replaces a visible one, isVisible rewrites the change into a deletion and reports true.
 func (c *SchemaChecker) isVisible(change *fsm.Change) bool {
 	f := change.Value.Format()
 	if !c.IsForeign(f) {

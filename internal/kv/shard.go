@@ -111,7 +111,7 @@ func (s *Shard) submit(ctx context.Context, size int, encode forward.Encode) (co
 	case command.NotInteger:
 		return command.Result{}, fmt.Errorf("%w: value is not an integer", errs.ErrMapMismatch)
 	case command.SchemaMismatch:
-		return command.Result{}, schemaError{uint32(outcome.Version), s.Target.Format.Schema()}
+		return command.Result{}, schemaError{command.Format(outcome.Version), s.Target.Format}
 	case command.Overflow:
 		return command.Result{}, errs.Invalidf("sum overflows the map's value type")
 	case command.OutOfMemory:

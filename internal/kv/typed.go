@@ -236,7 +236,7 @@ func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions) (V,
 	return v, h, err
 }
 
-// Find is like GetEntry, but returns ErrNotFound for an entry with another schema version.
+// Find is like GetEntry, but returns ErrNotFound for a foreign entry.
 func (t *Typed[K, V]) Find(ctx context.Context, key K) (V, error) {
 	v, _, err := t.GetEntry(ctx, key, ReadOptions{})
 	if _, foreign := err.(schemaError); foreign {

@@ -38,7 +38,7 @@ type content struct {
 	found  bool
 	format command.Format
 	ttl    command.PairTTL // the result of TTLFunc; set only if an update computed the value
-	tags   command.Tags    // the result of TagsFunc; set only if an update computed the value
+	tags   command.Tags
 }
 
 // mayHaveOtherFields reports whether c may contain struct fields that this process's value type lacks, and
@@ -234,7 +234,7 @@ func (q *updateQueue) attempt(ctx context.Context, batch []*update, guarantee no
 	if err != nil {
 		return q.finishAll(batch, errs.Wrap(opUpdate, q.shard.Target.Name, err))
 	}
-	next := content{bytes: base.Bytes, found: base.Found(), format: base.Format}
+	next := content{bytes: base.Bytes, found: base.Found(), format: base.Format, tags: base.Tags}
 	ttl := batch[0].ttl
 	var writers []*update
 	for _, u := range batch {
@@ -360,6 +360,7 @@ func (q *updateQueue) write(ctx context.Context, old uint64, next content, ttl c
 			return command.AppendDeleteIfVersion(dst, timeout, s.Target, q.key, old)
 		}
 		target := s.opened.WithOptions(s.Target)
+		target.Format = next.format
 		return command.AppendSetIfVersion(dst, timeout, target, q.key, old, ttl, next.bytes, next.tags)
 	})
 	return r.Code == command.Applied, err

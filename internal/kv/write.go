@@ -263,13 +263,16 @@ func (m *Map) newContent(s *Shard, key string, old content, v Value) (content, e
 	if err := m.CheckValue(v); err != nil {
 		return content{}, m.Wrap(opUpdate, err)
 	}
+	if !m.HasTags() { // keep the entry readable, and subject to invalidation, for the maps that have a TagsFunc
+		v.Tags = old.tags
+	}
 	if size := len(key) + len(v.Bytes) + len(v.Tags); size > s.Group.MaxOperation() {
 		return content{}, m.Wrap(opUpdate, s.tooLargeError(size))
 	}
 	if m.Schema.Plan.Encoding() == value.Raw { // Bytes aliases the caller's value, and the write may outlive the call
 		v.Bytes = append([]byte{}, v.Bytes...)
 	}
-	return content{v.Bytes, true, m.Target.Format, cmp.Or(v.TTL, old.ttl), v.Tags}, nil
+	return content{v.Bytes, true, m.Target.Format.WithMarkOf(old.format), cmp.Or(v.TTL, old.ttl), v.Tags}, nil
 }
 
 // Invalidate makes reads on this node miss keys immediately, and queues their removal from the cluster. The

@@ -62,7 +62,7 @@ type table interface {
 	Route(ctx context.Context, deadline time.Time, keys []kv.Key) ([]hit, error)
 	// Probe fills in the entries that it finds. It reports false if other nodes have not responded by the deadline.
 	Probe(ctx context.Context, deadline time.Time, hits []hit) (responded bool)
-	// FindForeign returns the key's entry in the local replica if it has another schema version.
+	// FindForeign returns the key's entry in the local replica if it is foreign.
 	FindForeign(key string) (group.Entry, bool)
 	// IsDue reports whether an entry is due for a refresh.
 	IsDue(group.Entry) bool
@@ -80,9 +80,9 @@ type table interface {
 // A schema relates stored values to the value type of one map.
 type schema interface {
 	local.Schemas
-	// IsForeign reports whether a value was written with another schema version.
+	// IsForeign reports whether the map cannot read a value; see [command.Format.CanRead].
 	IsForeign(command.Format) bool
-	// IsContested reports whether an entry is foreign, and a running process still uses its schema version.
+	// IsContested reports whether an entry has another schema version, which a running process still uses.
 	IsContested(group.Entry) bool
 	// Adapt returns a stored value in the map's own encoding. It fails for a foreign value.
 	Adapt(f command.Format, data []byte) ([]byte, error)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/config"
+	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/node"
@@ -33,7 +34,7 @@ const (
 	maxPendingAge = 10 * time.Second
 	// maxFullMaps bounds the number of full maps that a node reports, since all maps can be full at once.
 	maxFullMaps = 8
-	// schemaMismatchWindow is how long a value with another schema version is reported after it was found.
+	// schemaMismatchWindow is how long a foreign value is reported after it was found.
 	schemaMismatchWindow = time.Minute
 	// maxMismatchedMaps bounds the number of schema mismatches that a node reports, since one rollout can
 	// change the value types of all maps.
@@ -176,19 +177,29 @@ func (s *Status) localProblems() (problems []monitor.Problem) {
 	return problems
 }
 
-// schemaProblems returns a problem for each map in which this node recently found a value with another
-// schema version.
+// schemaProblems returns a problem for each map in which this node recently found a foreign value.
 func (s *Status) schemaProblems() (problems []monitor.Problem) {
 	for _, u := range s.counters.All() {
 		m := u.LastMismatch.Load()
 		if m != nil && time.Since(m.At) < schemaMismatchWindow && len(problems) < maxMismatchedMaps {
-			problems = append(problems, catalog.New("schema_mismatch", "", fmt.Sprintf(
-				"the map %q has entries with schema version %d, but the type %s expects version %d: "+
-					"this is normal during a rollout; if the entries cannot be reloaded, open the map with "+
-					"SchemaVersion(%[2]d)", u.Name, m.Stored, m.Type, m.Own)))
+			problems = append(problems, catalog.New("schema_mismatch", "", describeMismatch(u.Name, m)))
 		}
 	}
 	return problems
+}
+
+func describeMismatch(name string, m *kv.Mismatch) string {
+	if m.Own.SharesSchema(m.Stored) {
+		return fmt.Sprintf("the map %q has entries that were written without TagsFunc, which a map with TagsFunc "+
+			"does not read: this is normal after a rollout that adds it; otherwise, give every writer the TagsFunc", name)
+	}
+	advice := fmt.Sprintf("open the map with SchemaVersion(%d)", m.Stored.Schema())
+	if m.LacksMark() {
+		advice += " and without TagsFunc"
+	}
+	return fmt.Sprintf("the map %q has entries with schema version %d, but the type %s expects version %d: "+
+		"this is normal during a rollout; if the entries cannot be reloaded, %s",
+		name, m.Stored.Schema(), m.Type, m.Own.Schema(), advice)
 }
 
 // fullMaps returns the maps whose local replicas recently rejected a write and are still full.

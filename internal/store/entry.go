@@ -211,5 +211,5 @@ func (a expiryKey) before(b expiryKey) bool { return a.compare(b) < 0 }
 
 func (e *Entry) expiryKey() expiryKey {
 	v := e.value.Load()
-	return expiryKey{v.expiry, v.version}
+	return expiryKey{v.expiry, v.Version()}
 }

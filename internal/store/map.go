@@ -126,7 +126,7 @@ func (m *Map) Replace(e *Entry, v *Value, now int64) {
 // finds the old value with the new expiry.
 func (m *Map) SetExpiry(e *Entry, expiry int64, birth Birth, now int64) {
 	old := e.value.Load()
-	e.value.Store(NewValue(Header{old.version, expiry, old.Format(), birth}, old.Bytes(), old.Tags()))
+	e.value.Store(NewValue(Header{old.Version(), expiry, old.Format(), birth}, old.Bytes(), old.Tags()))
 	m.readBudget.entryChanged(&m.readTable, &m.index, e, old)
 	m.expiries.schedule(e, expiry, now)
 }

@@ -274,7 +274,7 @@ func (b *ReadBudget) advanceHand() (*readSegment, int) {
 // one version.
 type DecodedValue struct {
 	Value  any
-	Format command.Format // that of the reader that has decoded it
+	Format command.Format // that of the reader that has decoded it, with the mark of the stored value
 
 	cost   int64
 	source atomic.Pointer[Value]

@@ -16,9 +16,9 @@ import (
 // a slice would need two allocations per write and cost the state machine a third of its throughput. The
 // encoded value overlaps the struct's trailing padding, so a Value must not be copied.
 type Value struct {
-	version uint64
+	version uint64 // includes taggedBit
 	expiry  int64
-	packed  uint64 // from the lowest bit: the size, the flags of the format, taggedBit, and the Birth
+	packed  uint64 // from the lowest bit: the size, the flags of the format, and the Birth
 	schema  uint32
 }
 
@@ -31,11 +31,12 @@ var _ = [1]struct{}{}[valueHeaderSize-4-unsafe.Offsetof(Value{}.schema)]
 
 const (
 	sizeBits   = 25
-	taggedBit  = 1 << (sizeBits + command.FormatFlagBits)
-	birthShift = sizeBits + command.FormatFlagBits + 1
+	birthShift = sizeBits + command.FormatFlagBits
 	birthMask  = 1<<(64-birthShift) - 1
 	// birthUnitBits makes the unit of a Birth about a millisecond.
 	birthUnitBits = 20
+	// taggedBit is set if the value has tags. No version is that high; see [command.MaxVersion].
+	taggedBit = 1 << 63
 
 	_ uint = 1<<sizeBits - 1 - command.MaxOp // compiles only if the largest value's length fits in sizeBits
 )
@@ -76,7 +77,7 @@ func NewValue(h Header, data []byte, tags command.Tags) *Value {
 	v.packed = uint64(len(data)) | uint64(h.Format.Flags())<<sizeBits | uint64(h.Birth)<<birthShift
 	copy(v.Bytes(), data)
 	if len(tags) > 0 {
-		v.packed |= taggedBit
+		v.version |= taggedBit
 		command.AppendTags(v.trailer(1 + len(tags))[:0], tags)
 	}
 	return v
@@ -114,7 +115,7 @@ func (v *Value) trailer(n int) []byte {
 
 // Tags returns the tags of the entry, or nil.
 func (v *Value) Tags() command.Tags {
-	if v.packed&taggedBit == 0 {
+	if v.version&taggedBit == 0 {
 		return nil
 	}
 	return v.trailer(1 + int(v.trailer(1)[0])*command.TagSize)[1:]
@@ -129,7 +130,7 @@ func (v *Value) Format() command.Format {
 func (v *Value) Birth() Birth { return Birth(v.packed >> birthShift) }
 
 // Version returns the version of the write that created the value.
-func (v *Value) Version() uint64 { return v.version }
+func (v *Value) Version() uint64 { return v.version &^ taggedBit }
 
 // Expiry returns the time at which the entry expires, in nanoseconds of cluster time, or 0 if it
 // never expires.

@@ -96,12 +96,12 @@ func TestWritesReplaceOrKeepTags(t *testing.T) {
 					invalidateTags(t, s.Node("n3"), tag)
 				}
 			}
-			if readLatest(m, name) == "nothing" {
+			if readLatest(untagged, name) == "nothing" {
 				t.Errorf("%s: the entry has a tag other than %q", name, c.tag)
 			}
 			if c.tag != "" {
 				invalidateTags(t, s.Node("n3"), c.tag)
-				wantResults(t, name+" "+readLatest(m, name), name+" nothing")
+				wantResults(t, name+" "+readLatest(untagged, name), name+" nothing")
 			}
 		}
 	}, tagsFromValue)

@@ -182,6 +182,9 @@ func randomOperation(r *rand.Rand) operation {
 	o.target.Type, o.target.Declared = MapType(r.Uint64()>>r.UintN(64)), !kind.configures() && r.IntN(2) == 0
 	if kind.hasFormat() && r.IntN(2) == 0 {
 		o.target.Format = NewFormat(uint8(r.IntN(3))).WithSchema(r.Uint32())
+		if r.IntN(2) == 0 {
+			o.target.Format = o.target.Format.WithMark()
+		}
 	}
 	ttl := TTL{int64(randomNumber(r) & math.MaxInt64), r.IntN(2) == 0, r.IntN(2) == 0, r.IntN(2) == 0}
 	switch kind {

@@ -6,17 +6,19 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/codec"
 )
 
-// Format describes a stored value: its encoding, which is a value.Encoding or 0 for imdgo's own records,
-// and its schema version, if it has one. It is a single word, so that a read checks it with one comparison.
+// Format describes a stored value: its encoding, which is a value.Encoding or 0 for imdgo's own records, its
+// schema version, if it has one, and whether it is [Format.Marked]. A map's format is that of the values that it
+// writes. A Format is a single word, so that a read checks it with one comparison.
 type Format uint64
 
 const (
 	// FormatFlagBits is the number of bits in [Format.Flags].
-	FormatFlagBits = 3
+	FormatFlagBits = 4
 
 	flagsShift          = 32
 	encodingMask        = 3
 	versioned    Format = 4 << flagsShift
+	marked       Format = 8 << flagsShift
 )
 
 // NewFormat returns the format with an encoding, and without a schema version.
@@ -25,10 +27,16 @@ func NewFormat(encoding uint8) Format { return JoinFormat(encoding&encodingMask,
 // JoinFormat is the inverse of [Format.Flags] and [Format.Schema].
 func JoinFormat(flags uint8, schema uint32) Format { return Format(flags)<<flagsShift | Format(schema) }
 
-// WithSchema returns the format with f's encoding and a schema version.
+// WithSchema returns the format with f's flags and a schema version.
 func (f Format) WithSchema(version uint32) Format { return JoinFormat(f.Flags(), version) | versioned }
 
-// Flags returns the encoding and the bit that indicates a schema version.
+// WithMark returns f, marked.
+func (f Format) WithMark() Format { return f | marked }
+
+// WithMarkOf returns f, marked if either format is.
+func (f Format) WithMarkOf(other Format) Format { return f | other&marked }
+
+// Flags returns the encoding, the bit that indicates a schema version, and the mark.
 func (f Format) Flags() uint8 { return uint8(f >> flagsShift) }
 
 // Encoding returns the format's value.Encoding, or 0 for imdgo's own records.
@@ -40,10 +48,17 @@ func (f Format) Versioned() bool { return f&versioned != 0 }
 // Schema returns the schema version, or 0 if there is none.
 func (f Format) Schema() uint32 { return uint32(f) }
 
-// Conflicts reports whether both formats have a schema version, and these differ.
-func (f Format) Conflicts(other Format) bool {
-	return f.Versioned() && other.Versioned() && f.Schema() != other.Schema()
+// Marked reports whether the value's tags, of which there may be none, come from a TagsFunc.
+func (f Format) Marked() bool { return f&marked != 0 }
+
+// SharesSchema reports whether the formats have the same schema version, or one of them has none.
+func (f Format) SharesSchema(other Format) bool {
+	return f&other&versioned == 0 || f.Schema() == other.Schema()
 }
+
+// CanRead reports whether a map of format f may serve a stored value. A map with a TagsFunc requires the mark,
+// because an invalidation of its tags would miss any other value.
+func (f Format) CanRead(stored Format) bool { return f&^stored&marked == 0 && f.SharesSchema(stored) }
 
 // Valid reports whether this release knows the format.
 func (f Format) Valid() bool {
