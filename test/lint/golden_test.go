@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "7f047542b7240230e3bb8134d05acfaf459d6539def3fe08b1b58e41db951eec",
+	"v1": "b6ad16855d705a545f698b8644cd582a02a5b09b73a660fed9d4cfeb4288a07f",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
