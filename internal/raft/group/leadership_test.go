@@ -86,11 +86,14 @@ func withLeader(t *testing.T, test func(*testing.T, *testLeader)) {
 func newTestLeader(t *testing.T, number uint16) *testLeader {
 	l := &testLeader{t: t}
 	cfg := Config{Timeout: time.Minute, Budget: memory.NewBudget(1<<30, false),
-		Log: hclog.NewNullLogger(), Fail: func(err error) { t.Error(err) }}
-	cfg.Panicked = func(err error) {
+		Log: hclog.NewNullLogger()}
+	cfg.Fail = func(err error) {
 		if !l.log.armed.Load() {
 			t.Error(err)
 		}
+	}
+	cfg.Panicked = func(err error) {
+		cfg.Fail(err)
 		l.panicked.Store(true)
 	}
 	g := NewMetadata(MetadataConfig{Config: cfg, Source: clock.System{}})

@@ -30,9 +30,11 @@ func (l raftLogStore) IsMonotonic() bool {
 //
 // After a panic in the log, it cannot return an error, because Raft would panic in turn. It returns a placeholder, and
 // ensures that the placeholder has no effect: the replica is disconnected, and its state and log no longer change.
+// The replica also fails, so that its frozen state is not mistaken for a lost one; see [IsIncomplete].
 func (l raftLogStore) GetLog(index uint64, log *raft.Log) error {
 	defer panics.Catch(func(err error) {
 		l.fsm.onPanic(err)
+		l.fsm.life.fail(err)
 		l.fsm.freeze()
 		*log = l.node.rpc.CloseForPlaceholder(index)
 	})

@@ -22,28 +22,48 @@ func (l *panickingLog) GetLog(index uint64, entry *raft.Log) error {
 	return l.logStore.GetLog(index, entry)
 }
 
-// stopAfterPanic checks that the panic was reported, and that Raft shuts down.
+// stopAfterPanic checks that the panic was reported, and that Raft shuts down without a timeout.
 func (l *testLeader) stopAfterPanic() {
 	l.t.Helper()
 	if !l.panicked.Load() {
 		l.t.Error("the panic was not reported")
 	}
+	start := time.Now()
 	shutDown := false
 	l.current.take().stop(func() { shutDown = true }, false)
 	if !shutDown {
 		l.t.Error("Raft did not shut down")
+	}
+	if took := time.Since(start); took >= shutdownTimeout {
+		l.t.Errorf("stopping took %v", took)
 	}
 }
 
 func TestLeaderSendsNothingAfterItsLogPanics(t *testing.T) {
 	withLeader(t, func(t *testing.T, l *testLeader) {
 		l.log.armed.Store(true)
-		l.raft.Barrier(time.Second)
+		l.Leadership.triggerReplication()
 		time.Sleep(time.Second)
 		if n := l.b.placeholders.Load() + l.c.placeholders.Load(); n > 0 {
 			t.Errorf("the followers received %d placeholders, want none", n)
 		}
 		l.stopAfterPanic()
+	})
+}
+
+// The files of an incomplete replica are deleted, and a partition that has too few others is reset.
+func TestReplicaIsNotIncompleteAfterItsLogPanics(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		l.log.armed.Store(true)
+		l.Leadership.triggerReplication()
+		time.Sleep(time.Second)
+		l.stopAfterPanic()
+		if report, err := l.remains().report(); err == nil {
+			t.Errorf("report = %+v, want an error", report)
+		}
+		if err := l.remains().applyThrough(l.LastPosition()); err == nil || IsIncomplete(err) {
+			t.Errorf("applyThrough = %v, want the panic", err)
+		}
 	})
 }
 
