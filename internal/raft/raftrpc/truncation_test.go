@@ -136,3 +136,34 @@ func TestVoteUsesStoredLogAfterFailedReplacement(t *testing.T) {
 		}
 	})
 }
+
+// placeholderLog is a log that can neither be read nor changed, and returns placeholders.
+type placeholderLog struct {
+	*logstore.Ring
+	transport *Transport
+}
+
+func (l placeholderLog) GetLog(index uint64, log *raft.Log) error {
+	*log = l.transport.CloseForPlaceholder(index)
+	return nil
+}
+
+func (placeholderLog) StoreLogs([]*raft.Log) error { return errDiskFull }
+
+// If Raft took a placeholder for its last entry, it would store a vote for a candidate that lacks committed entries.
+func TestPlaceholderDoesNotBecomeLastEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ring := logstore.NewRing(1<<20, func() {})
+		if err := ring.StoreLogs([]*raft.Log{{Index: 1, Term: 1}, {Index: 2, Term: 1}}); err != nil {
+			t.Fatal(err)
+		}
+		log, err := GuardTruncation(placeholderLog{ring, new(network).add(t, "a").Transport}, func(error) {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		entry := &raft.Log{Index: 2, Term: 2}
+		if err := log.StoreLog(entry); err == nil {
+			t.Errorf("the append succeeded, and Raft's last entry is %+v", entry)
+		}
+	})
+}

@@ -100,6 +100,9 @@ func (t *Transport) CloseForPlaceholder(index uint64) raft.Log {
 	return raft.Log{Index: index, Type: raft.LogNoop}
 }
 
+// isPlaceholder reports whether entry is from [Transport.CloseForPlaceholder]. Every real entry has a term.
+func isPlaceholder(entry *raft.Log) bool { return entry.Type == raft.LogNoop && entry.Term == 0 }
+
 // OrderVotes wraps a stable store so that, for each vote, the candidate is written before the term.
 //
 // Raft writes the term first (hashicorp/raft#661). After a crash or a failed write in between, the stored
@@ -186,6 +189,9 @@ func (g *truncationGuard) StoreLogs(logs []*raft.Log) error {
 		// If the log is empty now, the index and term stay zero, and Raft uses those of its snapshot.
 		if err := g.GetLog(logs[0].Index-1, lastEntry); err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 			return err
+		}
+		if isPlaceholder(lastEntry) { // with its term, Raft would store a vote for any candidate
+			return fmt.Errorf("log entry %d is unreadable", lastEntry.Index)
 		}
 	}
 	if err := g.MonotonicLog.StoreLogs(logs); err != nil {
