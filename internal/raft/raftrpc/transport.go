@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -438,12 +439,22 @@ func (t *Transport) RequestCampaign(ctx context.Context, target transport.NodeID
 
 // StepDown makes this node a follower in a new term. It sends the local Raft a vote request from a
 // fictitious candidate, whose empty log ensures that the vote is not granted.
+//
+// After Close, it still queues the request, but does not wait. Only stepping down fails a leader's pending appends.
 func (t *Transport) StepDown(ctx context.Context) error {
-	response, err := t.callLocal(ctx, &raft.RequestVoteRequest{
+	request := &raft.RequestVoteRequest{
 		RPCHeader:          raft.RPCHeader{ProtocolVersion: ProtocolVersion, Addr: []byte("none")},
 		Term:               t.cfg.Term() + 1,
 		LeadershipTransfer: true,
-	}, nil)
+	}
+	if t.ctx.Err() != nil {
+		select {
+		case t.rpcs <- raft.RPC{Command: request, RespChan: make(chan raft.RPCResponse, 1)}:
+		default:
+		}
+		return net.ErrClosed
+	}
+	response, err := t.callLocal(ctx, request, nil)
 	return errors.Join(err, response.Error)
 }
 

@@ -583,3 +583,19 @@ func TestLargeEntryNeedsAdmission(t *testing.T) {
 		})
 	}
 }
+
+// A leader whose transport was closed for a placeholder must still step down, or its pending appends would block.
+func TestStepDownReachesRaftAfterClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := new(network).add(t, "a")
+		a.CloseForPlaceholder(1)
+		for range maxQueued {
+			if err := a.StepDown(t.Context()); err == nil {
+				t.Error("StepDown succeeded without a response")
+			}
+		}
+		if n := len(a.Consumer()); n != maxQueued {
+			t.Errorf("Raft received %d of %d requests", n, maxQueued)
+		}
+	})
+}
