@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -154,17 +155,11 @@ func (op *Operator) TransferLeadership(ctx context.Context, name string) error {
 	if err := callUntilGranted(ctx, op.leaderAddress, op.cfg.Peers.RequestTransfer, to); err != nil {
 		return err
 	}
-	for {
-		current, ok := op.metadata.Leader()
-		isTarget := current.ID() == to || (to == "" && current != before)
-		if ok && isTarget {
-			return nil
-		}
-		wait.Sleep(ctx, retryInterval)
-		if ctx.Err() != nil {
-			return fmt.Errorf("%w: new leader is not known yet", errs.WithContext(ctx, errs.ErrTimeout))
-		}
+	isTarget := func(l forward.Leader) bool { return l.ID() == to || (to == "" && l != before) }
+	if !op.metadata.AwaitLeader(ctx, isTarget) {
+		return fmt.Errorf("%w: new leader is not known yet", errs.WithContext(ctx, errs.ErrTimeout))
 	}
+	return nil
 }
 
 // Remove removes an unresponsive member.

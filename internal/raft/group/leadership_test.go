@@ -423,3 +423,25 @@ func TestOnlyUsefulProgressPreventsAStall(t *testing.T) {
 		}
 	}
 }
+
+func TestAwaitLeaderReturnsWhenAnotherNodeLeads(t *testing.T) {
+	withLeader(t, func(t *testing.T, l *testLeader) {
+		var found atomic.Bool
+		go func() {
+			found.Store(l.AwaitLeader(t.Context(), func(leader forward.Leader) bool { return leader.ID() == l.b.ID }))
+		}()
+		synctest.Wait()
+		if found.Load() {
+			t.Fatal("AwaitLeader returned before the leader changed")
+		}
+		heartbeat := &raft.AppendEntriesRequest{Term: l.currentTerm() + 1}
+		var resp raft.AppendEntriesResponse
+		if err := l.b.rpc.AppendEntries(l.ID().RaftID(), l.ID().RaftAddress(), heartbeat, &resp); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		if !found.Load() {
+			t.Error("AwaitLeader is still waiting")
+		}
+	})
+}

@@ -23,8 +23,8 @@ type raftNode struct {
 	raft *raft.Raft
 	rpc  *raftrpc.Transport
 	term atomic.Uint64 // written by stableStore, because raft 1.7.1 does not expose it
-	// changed is broadcast when this node's term or Raft state changes, when a follower acknowledges entries, and
-	// when a request leaves the [logGate].
+	// changed is broadcast when this node's term, its Raft state or its leader changes, when a follower acknowledges
+	// entries, and when a request leaves the [logGate].
 	changed wait.Signal
 }
 
