@@ -31,7 +31,7 @@ import (
 type Config struct {
 	// Metadata is the metadata group, which stores the placement table.
 	Metadata *group.Group
-	// Source is the time source for the partitions' clocks.
+	// Source is the node's time source, by which failpoints identify the node.
 	Source clock.Source
 	// Timeout bounds a call without a context deadline.
 	Timeout time.Duration
