@@ -197,8 +197,7 @@ func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, o
 		return Response{}, err
 	}
 	l.busySince = time.Now()
-	r := b.response.Acquires[set]
-	return Response{Result{Statuses: r.Statuses[at:][:len(keys)], Version: r.Version}, b.response.Index}, nil
+	return Response{b.response.Acquires[set].slice(at, len(keys)), b.response.Index}, nil
 }
 
 // Await waits until one of the Busy keys has another status, or for PollInterval. From hedgeAt on, it

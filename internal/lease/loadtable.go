@@ -91,12 +91,14 @@ func (t *loadTable) decide(k *keySet, process uint64, beforeLoad bool, apply rul
 	now := time.Now()
 	t.sweep(now)
 	r.Statuses = make([]Status, len(k.Keys))
+	r.Changed = make([]uint64, len(k.Keys))
 	for i, key := range k.Keys {
 		v := t.view(k.Map, key, now)
 		v.requester = owner{process, k.IDs[i]}
 		if i == 0 || beforeLoad {
 			r.Version = v.groupVersion
 		}
+		r.Changed[i] = v.changedVersion
 		var h *holder
 		r.Statuses[i], h = apply(i, v)
 		if h != nil && next.signal == nil {

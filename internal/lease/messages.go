@@ -77,13 +77,23 @@ func (k *keySet) IsValid() bool {
 // Result is the leader's response for a key set. Its slices hold one element per key.
 type Result struct {
 	Statuses []Status `msgpack:"status"`
-	// Changed holds the version of each key's last change, and Removed that of its last removal. They
-	// are exact while the key is leased, and otherwise upper bounds.
+	// Changed holds the version of each key's last change, and Removed that of its last removal, which only a lookup
+	// reports. They are exact while the key is leased, and otherwise upper bounds.
 	Changed []uint64 `msgpack:"changed"`
 	Removed []uint64 `msgpack:"removed"`
 	// Version is the group's version when the leader responded. A load that starts afterwards reflects all
 	// changes up to it, and so does a running load whose key is reported as unchanged.
 	Version uint64 `msgpack:"version"`
+}
+
+// decides reports whether r is a well-formed decision about the leases on keys.
+func (r *Result) decides(keys []string) bool {
+	return len(r.Statuses) == len(keys) && len(r.Changed) == len(keys)
+}
+
+// slice returns the decisions about n keys, starting at the given index.
+func (r *Result) slice(at, n int) Result {
+	return Result{Statuses: r.Statuses[at:][:n], Changed: r.Changed[at:][:n], Version: r.Version}
 }
 
 // batchRequest carries the requests that do not block. The leader serves the releases first.
@@ -137,7 +147,7 @@ func (q *batchRequest) IsValid() bool {
 
 func (q *batchRequest) Matches(r *batchResponse) bool {
 	return slices.EqualFunc(q.Acquires, r.Acquires, func(a acquire, r Result) bool {
-		return len(a.Keys) == len(r.Statuses)
+		return r.decides(a.Keys)
 	}) && slices.EqualFunc(q.Lookups, r.Lookups, func(k keySet, r Result) bool {
 		return len(k.Keys) == len(r.Changed) && len(k.Keys) == len(r.Removed)
 	})
@@ -168,7 +178,7 @@ type pollResponse struct {
 	Result
 }
 
-func (k *keySet) Matches(r *pollResponse) bool { return len(r.Statuses) == len(k.Keys) }
+func (k *keySet) Matches(r *pollResponse) bool { return r.decides(k.Keys) }
 
 // checkTagsRequest requests [fsm.History.FirstInvalidation] for several loaded values.
 type checkTagsRequest struct {

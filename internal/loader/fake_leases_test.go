@@ -72,7 +72,7 @@ func (l fakeLeases) decide(keys []string, old []uint64, hedge bool) (r lease.Res
 	r.Version = l.latest()
 	r.Index = l.latest()
 	for i, key := range keys {
-		e, _, _ := l.keyAt(key, l.latest())
+		e, changed, _ := l.keyAt(key, l.latest())
 		state := l.lease(key)
 		status := lease.Busy
 		switch {
@@ -85,6 +85,7 @@ func (l fakeLeases) decide(keys []string, old []uint64, hedge bool) (r lease.Res
 			state.heldHere = true
 		}
 		r.Statuses = append(r.Statuses, status)
+		r.Changed = append(r.Changed, changed)
 	}
 	return r
 }

@@ -213,13 +213,6 @@ func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, er
 	return b.lease.Acquire(ctx, deadline, keys, old, f.refreshAfter)
 }
 
-// advance records that the load reflects all changes up to a version.
-func (c *call) advance(version uint64) {
-	if version > c.baseVersion.Load() {
-		c.baseVersion.Store(version)
-	}
-}
-
 // dispatch applies the leader's response to a batch. It leaves the calls that keep waiting in the
 // batch, and returns those to load.
 func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
@@ -235,7 +228,6 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 	}
 	var found []*call
 	for i, c := range calls {
-		c.advance(r.Version)
 		switch status := r.Statuses[i]; {
 		case f.isRefresh && status != lease.Granted && status != lease.Denied:
 			f.group.finish(calls[i:i+1], &result{err: errNoLease})
@@ -258,6 +250,7 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 		found = f.finishFromCache(found, f.timeout, true)
 		found = f.awaitHidden(b, found)
 	}
+	f.recordBaseVersions(b.shard, calls, r)
 	return append(load, found...)
 }
 

@@ -262,12 +262,11 @@ func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []
 		// If the call belongs to another caller's batch, its error may have been caused by a different key.
 		bothSingle := !r.source.isMany() && !f.source.isMany() && !f.isRefresh
 		sharesError := w.startedCall || r.retryHash != 0 || bothSingle
-		// A call that started before this request may have found an entry just before its removal. That is
-		// acceptable under Eventual consistency, unless the entry is tagged: the caller may be a load
-		// function that started after the tags were invalidated, and would then derive its value from a
-		// stale one.
+		// A call that started before this request may have found an entry just before its removal. Not even
+		// Eventual consistency permits that: the caller may be a load function that started after the removal,
+		// and would then derive its value from a stale one.
 		predatesRequest := !w.startedCall && !w.loadIsFresh && sequence < r.sequence
-		mayBeStale := predatesRequest && (!r.isEventual() || len(res.Tags) > 0)
+		mayBeStale := predatesRequest && (!r.isEventual() || res.found)
 		needsOwnError := res.err == nil && !res.found && !r.source.isMany() // GetOrLoad returns its function's error
 		needsCopy := !w.startedCall && (r.copyOnRead || f.copyOnRead)
 		needsOwnLoad := false

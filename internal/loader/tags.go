@@ -53,23 +53,6 @@ func (g *Group) ForgetTags(tags command.Tags) {
 	g.local.InvalidateTags(tags, g.nextSequence())
 }
 
-// recordTagsVersion records the version after which an invalidation of tags affects a load that starts now.
-//
-// In a replicated map, that is the version of this node's replica, even if the leader reported a later
-// one: the load function may read other maps, and find entries that the leader has already removed.
-func (f *fetch) recordTagsVersion(calls []*call) {
-	if !f.hasTags {
-		return
-	}
-	applied := f.group.replica.Version()
-	for _, c := range calls {
-		c.tagsVersion = applied
-		if !f.replicated {
-			c.tagsVersion = c.baseVersion.Load()
-		}
-	}
-}
-
 // awaitHidden handles the keys for which the leader found an entry but this node's lookup did not, and
 // returns the calls to load now. The lookup may have missed because a tag invalidation is pending on this
 // node, and a value loaded before that invalidation is applied would be discarded. awaitHidden therefore

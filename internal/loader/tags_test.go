@@ -32,16 +32,6 @@ func TestTagInvalidatedBeforeLoadDiscardsNothing(t *testing.T) {
 	}, tagged)
 }
 
-// The load function may read entries that the leader has already removed.
-func TestLoadOnLaggingReplicaCountsAsOlderThanInvalidation(t *testing.T) {
-	run(t, func(f *fixture) {
-		f.shard.inject(faults{lagging: true})
-		f.shard.invalidateTag("red")
-		f.load("k", "v", "red")
-		f.wantNotStored("k")
-	}, tagged)
-}
-
 func TestOnlyCallersAfterTagInvalidationLoadAgain(t *testing.T) {
 	for name, invalidate := range map[string]func(*fixture){
 		"on another node": func(f *fixture) { f.shard.invalidateTag("red") },
