@@ -12,7 +12,8 @@ import (
 // compactRetryInterval is the delay between attempts to compact the log.
 const compactRetryInterval = 20 * time.Millisecond
 
-// A compactor runs the task that compacts a log, on request. The [medium] decides whether a compaction is due.
+// A compactor runs the task that compacts a log, on request. The [medium] decides whether a compaction is due; see
+// diskcompaction.go and [memoryStorage].
 //
 // Raft's automatic compaction is unsuitable: it counts log entries, of which ten thousand can take gigabytes, and it
 // checks only every two minutes.

@@ -22,14 +22,6 @@ import (
 )
 
 const (
-	// transferGracePeriod is how long after a snapshot transfer an on-disk log keeps the entries that
-	// follow that snapshot, so that the receiver can catch up from the log.
-	transferGracePeriod = 3 * time.Second
-	// maxTransferLogBudgets limits the log entries that a node keeps on disk for snapshot transfers, as a
-	// multiple of its memory budget.
-	maxTransferLogBudgets = 2
-	// snapshotRetryInterval is the delay after a snapshot could not be written to disk.
-	snapshotRetryInterval = time.Second
 	// maxSnapshotWait is the longest that applying a log entry is delayed while a snapshot is being written
 	// to disk. It is chosen for a disk that writes 2 MiB/s: the memory budget allows an eighth of the cache
 	// to be overwritten during a snapshot, and the delay slows writes to one 256 KiB batch per second, an
@@ -41,17 +33,7 @@ const (
 )
 
 // diskStorage is the [medium] of a replica that keeps its log, its votes and its snapshots in a directory.
-//
-// The log is compacted each time that a snapshot is written. A snapshot holds the whole state, so one is written only
-//   - when the entries after the newest snapshot exceed both [memory.Budget.LogLimit] and the size of that snapshot,
-//     which is checked after each append to a log above that limit, and when the budget changes;
-//   - when a follower needs a snapshot that Raft would not send otherwise; see [Replica.SendSnapshot];
-//   - after a downgrade of the protocol version, so that an older release can read the newest snapshot.
-//
-// None is written while one is being received. The first case also waits while an older snapshot is being sent.
-//
-// Compaction keeps the entries after the second-newest snapshot, in case the newest one turns out to be corrupt. It
-// also keeps those after any snapshot that is being sent, and the newest entries up to half of the limit.
+// See diskcompaction.go for when the log is compacted.
 type diskStorage struct {
 	storageConfig
 	diskConfig
@@ -68,57 +50,6 @@ type diskConfig struct {
 	raftLogger hclog.Logger
 	// nodeBytesForTransfers returns the sum of diskBytesForTransfers over all replicas on this node.
 	nodeBytesForTransfers func() int64
-}
-
-// compact is one attempt of the [compactor].
-func (s *diskStorage) compact() (again bool) {
-	s.limitTransfers()
-	err := s.compactIfDue()
-	if err != nil && s.life.ctx.Err() == nil {
-		s.logger.Warn("failed to write snapshot", "event", "snapshot_failed", "error", err)
-		wait.Sleep(s.life.ctx, snapshotRetryInterval)
-	}
-	wait.Sleep(s.life.ctx, compactRetryInterval)
-	return s.fsm.snapshotPredatesDowngrade()
-}
-
-// compactIfDue writes a snapshot and compacts the log, by the rules in the comment on [diskStorage].
-func (s *diskStorage) compactIfDue() error {
-	urgent := s.compactor.isUrgent()
-	if s.snapshots.Receiving() {
-		return nil // the incoming snapshot will replace the whole log
-	}
-	if !urgent && !s.isSnapshotDue() {
-		return nil
-	}
-	keep := s.snapshots.Newest().Index
-	if lowest, ok := s.snapshots.Transferring(transferGracePeriod); ok && lowest < keep {
-		if !urgent {
-			return nil // a new snapshot would remove the one that is being sent
-		}
-		keep = lowest
-	}
-	s.log.Pin(keep)
-	return s.compactor.compactNow(s.log, s.budget().LogLimit)
-}
-
-// isSnapshotDue reports whether the log has grown enough since the newest snapshot.
-func (s *diskStorage) isSnapshotDue() bool {
-	newest := s.snapshots.Newest()
-	return s.log.BytesAfter(newest.Index) > max(s.budget().LogLimit, newest.Size)
-}
-
-// limitTransfers cancels this replica's snapshot transfers if the node retains too many log entries for
-// transfers. Otherwise, a slow follower could fill the leader's disk.
-func (s *diskStorage) limitTransfers() {
-	if _, ok := s.snapshots.Transferring(transferGracePeriod); !ok {
-		return
-	}
-	retained := s.nodeBytesForTransfers()
-	if retained/maxTransferLogBudgets > s.budget().Total {
-		s.snapshots.CancelTransfers()
-		s.fsm.logAbortedTransfer(retained)
-	}
 }
 
 // openDiskStorage opens the storage in disk.dir.
