@@ -66,6 +66,9 @@ func (t kvTable) Route(ctx context.Context, deadline time.Time, keys []kv.Key) (
 
 func (t kvTable) Probe(ctx context.Context, deadline time.Time, hits []hit) bool {
 	probes := make([]kv.Hit, 0, 1) // a single key needs no allocation
+	if len(hits) > 1 {
+		probes = make([]kv.Hit, 0, len(hits))
+	}
 	for i := range hits {
 		probes = append(probes, toKV(&hits[i]))
 	}
