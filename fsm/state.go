@@ -16,7 +16,7 @@ import (
 // The machine's mutex guards the state. A [Builder] builds one from a snapshot, and [Machine.Adopt] installs it.
 type state struct {
 	index           uint64      // index of the last applied log entry
-	logChecksum     logChecksum // running checksum of the log up to index
+	logChecksum     logChecksum // running checksum of the log up to index; only its sum is replicated
 	protocolVersion uint8       // protocol version of the last applied log entry
 	clock           int64       // the applied clock: the highest timestamp of any applied log entry
 	wallTime        int64       // the leader's wall-clock time in the last log entry
