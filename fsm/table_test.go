@@ -14,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/snapshot"
 )
 
 // A reader can get a map's table before the map exists, and the table remains valid afterwards.
@@ -130,6 +131,39 @@ func TestStaleDecodedValueIsNotCached(t *testing.T) {
 				t.Errorf("the stale value %v is cached, %d bytes", decodedOf(table, e, v), r.Local.Used())
 			}
 		})
+	}
+}
+
+// The read table of a map returns its memory when the map is replaced, and that of the next map draws on the same
+// budget.
+func TestReadTableIsFreedWithItsMap(t *testing.T) {
+	write := set("k", "v", noTTL)
+	for name, replace := range map[string]func(*replica){
+		"cleared": func(r *replica) { r.do(0, clearMap(), write) },
+		"dropped": func(r *replica) { r.do(0, command.AppendDrop(nil, timeout, sessions.Name), write) },
+		"restored": func(r *replica) {
+			other := newReplica(r.t)
+			other.do(0, write)
+			b := NewBuilder()
+			_, err := snapshot.NewDecoder(b.Record).Write(snapshotOf(t, other.Machine))
+			must(t, err)
+			r.Adopt(b)
+		},
+	} {
+		r := newReplica(t)
+		table := r.Table(sessions.Name)
+		r.do(0, write)
+		for range 2 {
+			e, v := table.Lookup(sessions.Type, "k")
+			admit(table, e, v, "decoded", 1)
+			if decodedOf(table, e, v) == nil || r.Local.Used() == 0 {
+				t.Errorf("%s: the value is not cached, or not accounted for", name)
+			}
+			replace(r)
+			if used := r.Local.Used(); used != 0 {
+				t.Errorf("%s: %d bytes are still cached", name, used)
+			}
+		}
 	}
 }
 
