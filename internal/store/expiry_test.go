@@ -100,6 +100,26 @@ func TestEarliestEntriesExpireFirst(t *testing.T) {
 	}
 }
 
+// A node that has applied every write and one that restored a snapshot must remove the same entries.
+func TestOrderOfExpiryDoesNotDependOnSlotLayout(t *testing.T) {
+	const entries = 400
+	random := rand.New(rand.NewPCG(5, 6))
+	veteran := newTestMap(t)
+	for round := range int64(20) { // mostly with later expiries, so that the entries stay in old slots
+		veteran.fill(entries, func(int) int64 { return 1 + round*second + random.Int64N(10*second) })
+	}
+	restored := newTestMap(t)
+	veteran.Each(func(e *Entry) { restored.Insert(e.Key(), e.value.Load(), 0) })
+	if len(veteran.expiries.slots) == len(restored.expiries.slots) {
+		t.Fatal("both indexes have the same number of slots: this test needs different layouts")
+	}
+	veteran.expire(hour)
+	restored.expire(hour)
+	if len(veteran.expired) != entries || !slices.Equal(veteran.expired, restored.expired) {
+		t.Errorf("the versions expired in the orders\n%v and\n%v", veteran.expired, restored.expired)
+	}
+}
+
 // An entry whose expiry was extended is rescheduled when its old slot becomes due, and Due does not report it.
 func TestDueReschedulesExtendedEntries(t *testing.T) {
 	m := newTestMap(t)
