@@ -15,10 +15,9 @@ type greeting struct {
 // greeter is the server of methodGreet.
 type greeter struct{ sender string }
 
-const (
-	methodGreet   Method[greeting, greeting] = 1
-	greetingLimit                            = 64
-)
+const methodGreet Method[greeting, greeting] = 1
+
+const greetingLimit = 64
 
 var errNoText = errors.New("the greeting has no text")
 
