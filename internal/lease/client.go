@@ -159,6 +159,7 @@ func (c *Client) FirstInvalidations(ctx context.Context, timeout time.Duration, 
 type Load struct {
 	client *Client
 	id     uint64
+	format command.Format
 	maxAge time.Duration
 
 	busySince time.Time // when Acquire received its response, and thus since when Busy keys have been waiting
@@ -166,14 +167,17 @@ type Load struct {
 	hedged    bool      // the leader has responded to a request for a second lease; see Await
 }
 
-// Load returns a new Load. It disregards the leases of other loads that have run for longer than maxAge.
-// All loads on a node must use the same maxAge.
-func (c *Client) Load(maxAge time.Duration) *Load {
-	return &Load{client: c, id: c.manager.lastID.Add(1), maxAge: maxAge}
+// Load returns a new Load of values in the given format. It disregards the leases of other loads that have run for
+// longer than maxAge. All loads on a node must use the same maxAge.
+func (c *Client) Load(format command.Format, maxAge time.Duration) *Load {
+	return &Load{client: c, id: c.manager.lastID.Add(1), format: format, maxAge: maxAge}
 }
 
+// mayJoin reports whether the load's keys may be added to k.
+func (l *Load) mayJoin(k *keySet) bool { return k.Map == l.client.mapName && k.Format == l.format }
+
 func (l *Load) keySet(keys []string) keySet {
-	k := keySet{Map: l.client.mapName}
+	k := keySet{Map: l.client.mapName, Format: l.format}
 	k.add(keys, l.id)
 	return k
 }
@@ -186,10 +190,10 @@ func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, o
 	var set, at int
 	b := l.client.submit(keys, func(q *batchRequest) {
 		set = len(q.Acquires) - 1
-		sameMap := set >= 0 && q.Acquires[set].Map == l.client.mapName
+		sameMap := set >= 0 && l.mayJoin(&q.Acquires[set].keySet)
 		if !sameMap || old != nil || q.Acquires[set].Old != nil {
 			set++
-			q.Acquires = append(q.Acquires, acquire{keySet{Map: l.client.mapName}, l.maxAge, old, maxBackoff})
+			q.Acquires = append(q.Acquires, acquire{l.keySet(nil), l.maxAge, old, maxBackoff})
 		}
 		at = q.Acquires[set].add(keys, l.id)
 	})
@@ -234,10 +238,10 @@ func (l *Load) Release(keys []string, absent []bool) {
 	}
 	b := l.client.submit(keys, func(q *batchRequest) {
 		set := len(q.Releases) - 1
-		sameMap := set >= 0 && q.Releases[set].Map == l.client.mapName
+		sameMap := set >= 0 && l.mayJoin(&q.Releases[set].keySet)
 		if !sameMap || absent != nil || q.Releases[set].Absent != nil {
 			set++
-			q.Releases = append(q.Releases, release{keySet{Map: l.client.mapName}, absent})
+			q.Releases = append(q.Releases, release{l.keySet(nil), absent})
 		}
 		q.Releases[set].add(keys, l.id)
 	})

@@ -49,7 +49,7 @@ const (
 	Granted
 	// Busy means that another node holds the lease, or that a refresh must back off.
 	Busy
-	// Found means that the key has a value. For a refresh, it means that the entry changed.
+	// Found means that the key has a value that the node can read. For a refresh, it means that the entry changed.
 	Found
 	// Absent means that the load that the node waited for found no value in the source.
 	Absent

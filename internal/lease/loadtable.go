@@ -35,7 +35,7 @@ type loadTable struct {
 	lastSweep time.Time
 }
 
-// loadLease is the right to load one key.
+// loadLease is the right to load one key in one format.
 type loadLease struct {
 	holders        []holder  // the primary load, and at most one hedge (a backup in case the primary hangs)
 	promotedAt     time.Time // when a hedge last replaced the primary load
@@ -70,7 +70,8 @@ type keyView struct {
 	requester      owner // the load that requests a decision
 	hash           uint64
 	now            time.Time
-	entryVersion   uint64 // the version of the key's entry; 0 if it is missing or expired
+	entryVersion   uint64 // the version of the key's entry; 0 if it is missing, expired or foreign
+	foreign        Entry  // the key's entry if the requester cannot read it
 	changedVersion uint64 // the version of the key's last change
 	removedVersion uint64 // the version of the key's last removal
 	groupVersion   uint64 // the group's current version
@@ -93,12 +94,18 @@ func (t *loadTable) decide(k *keySet, process uint64, beforeLoad bool, apply rul
 	r.Statuses = make([]Status, len(k.Keys))
 	r.Changed = make([]uint64, len(k.Keys))
 	for i, key := range k.Keys {
-		v := t.view(k.Map, key, now)
+		v := t.view(k, key, now)
 		v.requester = owner{process, k.IDs[i]}
 		if i == 0 || beforeLoad {
 			r.Version = v.groupVersion
 		}
 		r.Changed[i] = v.changedVersion
+		if v.foreign.Version != 0 {
+			if r.Foreign == nil {
+				r.Foreign = make([]Entry, len(k.Keys))
+			}
+			r.Foreign[i] = v.foreign
+		}
 		var h *holder
 		r.Statuses[i], h = apply(i, v)
 		if h != nil && next.signal == nil {
@@ -114,22 +121,26 @@ func (t *loadTable) decide(k *keySet, process uint64, beforeLoad bool, apply rul
 }
 
 // view returns the state of a key, after revoking the holders that expired or whose value is stale.
-func (t *loadTable) view(name, key string, now time.Time) keyView {
-	v := keyView{hash: hashOf(name, key), now: now}
+func (t *loadTable) view(k *keySet, key string, now time.Time) keyView {
+	v := keyView{hash: k.hash(key), now: now}
 	var state fsm.KeyState
 	v.loadLease = t.leases[v.hash]
 	if v.loadLease == nil {
 		v.loadLease = new(loadLease)
-		v.tracking, state = t.state.History.Track(name, key)
+		v.tracking, state = t.state.History.Track(k.Map, key)
 		t.leases[v.hash] = v.loadLease
 	} else {
-		state = t.state.History.Key(name, key)
+		state = t.state.History.Key(k.Map, key)
 	}
 	v.changedVersion = state.Changed
 	v.removedVersion = state.Removed
 	v.groupVersion = state.Now
-	if state.Value != nil && !t.isExpired(state.Value.Expiry()) {
-		v.entryVersion = state.Value.Version()
+	switch e := state.Value; {
+	case e == nil || t.isExpired(e.Expiry()):
+	case k.Format.CanRead(e.Format()):
+		v.entryVersion = e.Version()
+	default:
+		v.foreign = Entry{e.Version(), e.Format()}
 	}
 	v.revoke(func(h holder) bool { return !now.Before(h.expires) || h.since < v.changedVersion })
 	return v
@@ -296,7 +307,7 @@ func (t *loadTable) release(q *release, process uint64) {
 	defer t.mu.Unlock()
 	now := time.Now()
 	for i, key := range q.Keys {
-		hash := hashOf(q.Map, key)
+		hash := q.hash(key)
 		by := owner{process, q.IDs[i]}
 		if b, ok := t.backoffs[hash]; ok && t.state.History.Key(q.Map, key).Changed > b.version {
 			delete(t.backoffs, hash) // the refresh succeeded

@@ -119,7 +119,7 @@ func TestOneHedgeAtATime(t *testing.T) {
 		l.request(a)
 		since := time.Now()
 		time.Sleep(time.Nanosecond)
-		second := keySet{k.Map, k.Keys, []uint64{2}}
+		second := keySet{Map: k.Map, Keys: k.Keys, IDs: []uint64{2}}
 		r, _ := l.await(&awaitRequest{keySet: second, MaxAge: time.Minute, Hedge: true}, a, since)
 		l.want(r, Busy) // no hedge for the process that runs the first load
 		l.want(l.poll(b, since, true), Granted)
@@ -172,7 +172,7 @@ func TestRefreshesBackOff(t *testing.T) {
 func TestLoadLeasesAreBounded(t *testing.T) {
 	withLeader(t, func(l leader) {
 		for i := range l.limit {
-			l.want(l.acquire(&acquire{keySet: keySet{"", []string{fmt.Sprint(i)}, k.IDs}}, a), Granted)
+			l.want(l.acquire(&acquire{keySet: keySet{Keys: []string{fmt.Sprint(i)}, IDs: k.IDs}}, a), Granted)
 		}
 		l.want(l.request(b), Denied)
 		time.Sleep(loadTTL)
@@ -180,4 +180,34 @@ func TestLoadLeasesAreBounded(t *testing.T) {
 			t.Errorf("got %d leases, want 1", len(l.leases))
 		}
 	})
+}
+
+// in returns the key "k" as a release with the given format requests it.
+func in(format command.Format) *acquire {
+	q := &acquire{keySet: k, MaxAge: time.Minute}
+	q.Format = format
+	return q
+}
+
+func TestReleasesDoNotWaitForEachOther(t *testing.T) {
+	old := command.NewFormat(1).WithSchema(1)
+	for name, next := range map[string]command.Format{"version": old.WithSchema(2), "tags": old.WithMark()} {
+		t.Run(name, func(t *testing.T) {
+			withLeader(t, func(l leader) {
+				l.want(l.acquire(in(old), a), Granted)
+				l.want(l.acquire(in(next), b), Granted)
+				l.want(l.acquire(in(next), c), Busy)
+
+				target := command.Target{Name: "m", Format: old}
+				l.apply(command.AppendSet(nil, command.Set, 1000, target, "k", command.TTL{}, nil, nil))
+				l.want(l.acquire(in(old), d), Found)
+				r := l.acquire(in(next), c)
+				l.want(r, Granted)
+				if got, want := r.ForeignEntry(0), (Entry{l.state.Version(), old}); got != want {
+					t.Errorf("the foreign entry is %v, want %v", got, want)
+				}
+				l.want(l.acquire(in(next), d), Busy)
+			})
+		})
+	}
 }

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"hash/maphash"
 	"slices"
 	"time"
 
@@ -57,6 +58,19 @@ type keySet struct {
 	Map  string   `msgpack:"map"`
 	Keys []string `msgpack:"keys"`
 	IDs  []uint64 `msgpack:"ids"` // IDs[i] identifies the load of Keys[i] within the sender's process
+	// Format is that of the values that the sender loads. A key has one lease per format, so that no release of an
+	// application waits for a value that it cannot read.
+	Format command.Format `msgpack:"format"`
+}
+
+// hash returns the hash that identifies the load lease on one of the keys.
+func (k *keySet) hash(key string) uint64 {
+	return maphash.Comparable(seed, loadKey{k.Map, key, k.Format})
+}
+
+type loadKey struct {
+	name, key string
+	format    command.Format
 }
 
 // add appends the keys of a load, and returns the index of the first.
@@ -84,16 +98,37 @@ type Result struct {
 	// Version is the group's version when the leader responded. A load that starts afterwards reflects all
 	// changes up to it, and so does a running load whose key is reported as unchanged.
 	Version uint64 `msgpack:"version"`
+	// Foreign describes the entries that the sender cannot read. It is empty if there are none.
+	Foreign []Entry `msgpack:"foreign"`
+}
+
+// Entry describes a cache entry. The zero value stands for none.
+type Entry struct {
+	Version uint64         `msgpack:"version"`
+	Format  command.Format `msgpack:"format"`
+}
+
+// ForeignEntry returns the entry of the key at index i, if the sender cannot read it.
+func (r *Result) ForeignEntry(i int) Entry {
+	if len(r.Foreign) == 0 {
+		return Entry{}
+	}
+	return r.Foreign[i]
 }
 
 // decides reports whether r is a well-formed decision about the leases on keys.
 func (r *Result) decides(keys []string) bool {
-	return len(r.Statuses) == len(keys) && len(r.Changed) == len(keys)
+	validForeign := len(r.Foreign) == 0 || len(r.Foreign) == len(keys)
+	return len(r.Statuses) == len(keys) && len(r.Changed) == len(keys) && validForeign
 }
 
 // slice returns the decisions about n keys, starting at the given index.
 func (r *Result) slice(at, n int) Result {
-	return Result{Statuses: r.Statuses[at:][:n], Changed: r.Changed[at:][:n], Version: r.Version}
+	part := Result{Statuses: r.Statuses[at:][:n], Changed: r.Changed[at:][:n], Version: r.Version}
+	if len(r.Foreign) > 0 {
+		part.Foreign = r.Foreign[at:][:n]
+	}
+	return part
 }
 
 // batchRequest carries the requests that do not block. The leader serves the releases first.

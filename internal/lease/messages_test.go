@@ -19,10 +19,11 @@ func rejects[Req, Resp any](t *testing.T, method rpc.Method[Req, Resp], q Req) b
 }
 
 func TestRequestsAreBounded(t *testing.T) {
-	longKey, full := strings.Repeat("k", command.MaxKey+1), keySet{"", make([]string, MaxKeys), make([]uint64, MaxKeys)}
+	longKey, full := strings.Repeat("k", command.MaxKey+1), keySet{Keys: make([]string, MaxKeys)}
+	full.IDs = make([]uint64, MaxKeys)
 	for name, keys := range map[string]keySet{
-		"no key": {}, "too many keys": {"", make([]string, MaxKeys+1), make([]uint64, MaxKeys+1)},
-		"a long key": {"", []string{longKey}, k.IDs}, "no ID": {Keys: k.Keys},
+		"no key": {}, "too many keys": {Keys: make([]string, MaxKeys+1), IDs: make([]uint64, MaxKeys+1)},
+		"a long key": {Keys: []string{longKey}, IDs: k.IDs}, "no ID": {Keys: k.Keys},
 		"a long name": {Map: strings.Repeat("m", command.MaxName+1), Keys: k.Keys, IDs: k.IDs},
 	} {
 		if !rejects(t, methodBatch, batchRequest{Lookups: []keySet{keys}}) ||
@@ -63,6 +64,10 @@ func TestRequestsAreBounded(t *testing.T) {
 func TestResponsesNeedOneElementPerKey(t *testing.T) {
 	two := keySet{Keys: []string{"k", "l"}}
 	short := Result{Statuses: []Status{Granted}, Changed: []uint64{1}, Removed: []uint64{1}}
+	shortForeign := Result{Statuses: make([]Status, 2), Changed: make([]uint64, 2), Foreign: make([]Entry, 1)}
+	if two.Matches(&pollResponse{Result: shortForeign}) {
+		t.Error("a response with too few foreign entries is accepted")
+	}
 	if (&batchRequest{Lookups: []keySet{two}}).Matches(&batchResponse{Lookups: []Result{short}}) ||
 		(&batchRequest{Acquires: []acquire{{keySet: two}}}).Matches(&batchResponse{Acquires: []Result{short}}) ||
 		(&batchRequest{Acquires: []acquire{{keySet: k}}}).Matches(&batchResponse{}) ||

@@ -6,10 +6,30 @@ import "github.com/inelpandzic/imdgo/internal/lease"
 type batch struct {
 	shard shard
 	calls []*call
-	lease leases // nil if the shard is unavailable or has no leader
+	lease leases // nil if the shard is unavailable or has no leader, or the values will be shadows
 	hold  hold   // renews the leases while the calls are loading or storing; nil before that, or without lease
 
+	hasShadows  bool // the keys hold entries of another running release, which the values will not replace
 	awaitedTags bool // awaitHidden has already waited for pending tag invalidations
+}
+
+// newBatches divides the calls of a fetch into batches.
+func (f *fetch) newBatches(calls []*call) (batches []*batch) {
+	var leased, shadows []*call
+	for _, c := range calls {
+		if f.schema.IsContested(c.Entry) {
+			shadows = append(shadows, c)
+		} else {
+			leased = append(leased, c)
+		}
+	}
+	for _, calls := range split(leased) {
+		batches = append(batches, &batch{shard: calls[0].shard, calls: calls})
+	}
+	for _, calls := range split(shadows) {
+		batches = append(batches, &batch{shard: calls[0].shard, calls: calls, hasShadows: true})
+	}
+	return batches
 }
 
 func isEmpty(b *batch) bool { return len(b.calls) == 0 }

@@ -88,7 +88,9 @@ type kvShard struct{ *kv.Shard }
 func (s kvShard) Err() error     { return s.Shard.Err }
 func (s kvShard) DataID() uint64 { return s.Group.DataID() }
 
-func (s kvShard) NewLeases(maxAge time.Duration) leases { return loadLeases{s.Leases.Load(maxAge)} }
+func (s kvShard) NewLeases(maxAge time.Duration) leases {
+	return loadLeases{s.Leases.Load(s.Target.Format, maxAge)}
+}
 
 func (s kvShard) CatchUp(ctx context.Context, timeout time.Duration, index uint64) bool {
 	return s.Leases.CatchUp(ctx, timeout, index)

@@ -74,6 +74,12 @@ func (l fakeLeases) decide(keys []string, old []uint64, hedge bool) (r lease.Res
 	for i, key := range keys {
 		e, changed, _ := l.keyAt(key, l.latest())
 		state := l.lease(key)
+		var foreign lease.Entry
+		if e.Found() && !formatOf(ownSchema).CanRead(e.Format) {
+			foreign = lease.Entry{Version: e.Version, Format: e.Format}
+			e.Version = 0
+		}
+		r.Foreign = append(r.Foreign, foreign)
 		status := lease.Busy
 		switch {
 		case e.Version != old[i]:

@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
 // A fetch runs, on one goroutine, all calls that one [request] started.
@@ -77,9 +78,7 @@ func (f *fetch) run() {
 			c.tracking.Stop()
 		}
 	}()
-	for _, calls := range split(f.calls) {
-		f.waiting = append(f.waiting, &batch{shard: calls[0].shard, calls: calls})
-	}
+	f.waiting = f.newBatches(f.calls)
 	ctx := context.Background()    // each lease request has its own deadline
 	if f.timeout > lease.Timeout { // a joining caller can shorten the timeout only down to lease.Timeout
 		ctx, _ = f.group.startRequest(f.group.store.Closing(), f, false)
@@ -182,7 +181,7 @@ func (f *fetch) poll(ctx context.Context) {
 }
 
 var (
-	errNoLease     = errors.New("lease not granted") // aborts a refresh that another node runs or that must back off
+	errNoLease     = errors.New("lease not granted")
 	errInterrupted = errors.New("poll interrupted")
 )
 
@@ -202,6 +201,10 @@ func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, er
 	}
 	if b.calls[0].outage != 0 {
 		return lease.Response{}, errs.ErrNoLeader
+	}
+	if b.hasShadows { // no other node could use the values
+		f.recordCurrentVersion(ctx, b)
+		return lease.Response{}, errNoLease
 	}
 	b.lease = b.shard.NewLeases(f.group.timeout)
 	deadline := time.Now().Add(f.timeout)
@@ -228,10 +231,12 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 	}
 	var found []*call
 	for i, c := range calls {
+		foreign := r.ForeignEntry(i)
+		isContested := f.schema.IsContested(group.Entry{Version: foreign.Version, Format: foreign.Format})
 		switch status := r.Statuses[i]; {
 		case f.isRefresh && status != lease.Granted && status != lease.Denied:
 			f.group.finish(calls[i:i+1], &result{err: errNoLease})
-		case status == lease.Busy && f.retryHash == 0:
+		case status == lease.Busy && f.retryHash == 0 && !isContested:
 			b.calls = append(b.calls, c)
 		case status == lease.Found:
 			found = append(found, c)
@@ -240,8 +245,9 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 			// leader may report it although the key has since been invalidated.
 			f.group.finish(calls[i:i+1], &result{})
 		default:
-			if !f.isRefresh {
-				c.Version = 0 // the entry that the lookup found, if any, no longer exists
+			if !f.isRefresh { // the leader knows better than the lookup which entry to replace or shadow
+				c.Version = foreign.Version
+				c.Format = foreign.Format
 			}
 			load = append(load, c)
 		}

@@ -1,6 +1,10 @@
 package loader
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/lease"
+)
 
 // loadShadow loads a key whose entry belongs to another running release.
 func loadShadow(f *fixture) {
@@ -52,4 +56,59 @@ func TestShadowExpiresInsteadOfBeingRefreshed(t *testing.T) {
 		sleep(1)
 		f.load("k", "new")
 	}, tagged, refreshing)
+}
+
+func TestLoadOfShadowNeitherTakesNorAwaitsLease(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		f.m.otherReleaseRuns.Store(true)
+		f.shard.setWithSchema("a", "theirs", otherSchema)
+		f.shard.setWithSchema("b", "theirs", otherSchema)
+		f.shard.setLease("a", loadingElsewhere)
+		first := f.getMany("a", "b")
+		q := f.wantQuery("a", "b")
+		if f.shard.leaseOf("b").heldHere {
+			f.t.Error("the node holds a lease")
+		}
+		second := f.get("b")
+		q.replyWith(found("A"), found("B"))
+		first.want("A", "B")
+		second.want("B")
+	})
+}
+
+func TestWaiterLoadsShadowOnceOtherReleaseHasStored(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		f.m.otherReleaseRuns.Store(true)
+		f.shard.setLease("k", loadingElsewhere)
+		f.get("k")
+		f.shard.setWithSchema("k", "theirs", otherSchema)
+		sleep(lease.PollInterval)
+		f.wantQuery("k").reply("ours")
+		f.get("k").want("ours")
+		f.wantStored("k", "theirs")
+	})
+}
+
+func TestOneNodeReplacesEntryOfStoppedRelease(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		f.shard.setWithSchema("k", "theirs", otherSchema)
+		f.shard.setLease("k", loadingElsewhere)
+		c := f.get("k")
+		f.shard.set("k", "ours")
+		c.want("ours")
+	})
+}
+
+// The load function may read entries that were removed before the other release wrote its entry.
+func TestLoadOnLaggingReplicaShadowsNoNewerEntry(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.m.otherReleaseRuns.Store(true)
+		f.shard.inject(faults{lagging: true})
+		f.shard.setWithSchema("k", "theirs", otherSchema)
+		f.get("k")
+		sleep(lease.Timeout)
+		f.wantQuery("k").reply("old")
+		f.shard.heal()
+		f.load("k", "new")
+	})
 }

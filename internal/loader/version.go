@@ -1,6 +1,10 @@
 package loader
 
-import "github.com/inelpandzic/imdgo/internal/lease"
+import (
+	"context"
+
+	"github.com/inelpandzic/imdgo/internal/lease"
+)
 
 // A load is only as new as the replica that it can read. Its function may read other maps, and find entries there that
 // the leader has already removed. In a replicated map, a load therefore reflects only those changes of its key and tags
@@ -21,11 +25,22 @@ func (f *fetch) recordBaseVersions(s shard, calls []*call, r lease.Response) {
 		readable = f.awaitChanges(s, r)
 	}
 	for i, c := range calls {
-		if f.replicated && r.Changed[i] > readable {
-			c.advance(readable)
-		} else {
+		if !f.replicated || r.Changed[i] <= readable {
 			c.advance(r.Version)
+			continue
 		}
+		c.advance(readable)
+		if c.Version > readable {
+			c.Version = 0 // the value must not shadow an entry that is newer than itself
+		}
+	}
+}
+
+// recordCurrentVersion advances the calls of a batch that requests no lease.
+func (f *fetch) recordCurrentVersion(ctx context.Context, b *batch) {
+	r := b.shard.Changes(ctx, f.timeout, keysOf(b.calls))
+	for _, c := range b.calls {
+		c.advance(r.Version)
 	}
 }
 
