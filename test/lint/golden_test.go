@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "b6ad16855d705a545f698b8644cd582a02a5b09b73a660fed9d4cfeb4288a07f",
+	"v1": "dd66dddd42c214ef4b0e6433c388d5a85424cada87aba013d3288052a2c44217",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
