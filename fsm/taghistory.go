@@ -3,6 +3,7 @@ package fsm
 import (
 	"math"
 	"slices"
+	"sort"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
@@ -24,13 +25,16 @@ type TagHistory struct {
 }
 
 type tagRecord struct {
-	// tag is the low 32 bits of the tag's hash. A collision needlessly discards a loaded value. If 4,000
-	// invalidations occur during each load, that affects about one load in a million.
+	// tag is the [shortHash] of the tag. A collision needlessly discards a loaded value. If 4,000 invalidations
+	// occur during each load, that affects about one load in a million for each of its tags.
 	tag uint32
 	// gap is this invalidation's version minus that of the previous one. It is capped at math.MaxUint32,
 	// which errs on the safe side: older invalidations then look more recent.
 	gap uint32
 }
+
+// shortHash returns the high half of a tag's hash, which preserves the order of [command.Tags].
+func shortHash(tag uint64) uint32 { return uint32(tag >> 32) }
 
 // Add records that the tag with the given hash was invalidated at version. limit is the cache's memory
 // limit in bytes. The history uses about 1/512 of it, within the bounds of minTagRecords and maxTagRecords.
@@ -38,7 +42,7 @@ func (h *TagHistory) Add(version, tag uint64, limit int64) {
 	if n := int(min(max(limit/512/8, minTagRecords), maxTagRecords)); len(h.records) >= n+n/8 {
 		h.records = append(make([]tagRecord, 0, n+n/8), h.records[len(h.records)-n:]...)
 	}
-	h.records = append(h.records, tagRecord{uint32(tag), uint32(min(version-h.latest, math.MaxUint32))})
+	h.records = append(h.records, tagRecord{shortHash(tag), uint32(min(version-h.latest, math.MaxUint32))})
 	h.latest = version
 }
 
@@ -51,16 +55,16 @@ func (h *TagHistory) First(tags command.Tags, since uint64) (first uint64) {
 	if len(tags) == 0 || h.latest <= since {
 		return 0
 	}
-	var filter [16]uint64 // bitmap of the wanted tags, which rules out most records without a search
-	wanted := make([]uint32, 0, command.MaxTags)
+	// A bitmap of the wanted tags rules out most records without a search, even for the largest set.
+	const filterWords = 16 * command.MaxTags / 64
+	var filter [filterWords]uint64
 	for i := range tags.Len() {
-		tag := uint32(tags.Hash(i))
-		filter[tag>>6%16] |= 1 << (tag % 64)
-		wanted = append(wanted, tag)
+		tag := shortHash(tags.Hash(i))
+		filter[tag/64%filterWords] |= 1 << (tag % 64)
 	}
 	version := h.latest
 	for _, r := range slices.Backward(h.records) {
-		if filter[r.tag>>6%16]&(1<<(r.tag%64)) != 0 && slices.Contains(wanted, r.tag) {
+		if filter[r.tag/64%filterWords]&(1<<(r.tag%64)) != 0 && containsShortHash(tags, r.tag) {
 			first = version
 		}
 		if version-since <= uint64(r.gap) {
@@ -69,4 +73,9 @@ func (h *TagHistory) First(tags command.Tags, since uint64) (first uint64) {
 		version -= uint64(r.gap)
 	}
 	return since + 1
+}
+
+func containsShortHash(tags command.Tags, short uint32) bool {
+	i := sort.Search(tags.Len(), func(i int) bool { return shortHash(tags.Hash(i)) >= short })
+	return i < tags.Len() && shortHash(tags.Hash(i)) == short
 }

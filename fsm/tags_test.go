@@ -15,6 +15,13 @@ import (
 
 func tagsOf(names ...string) command.Tags { return command.NewTags(names) }
 
+func numberedTags(prefix string, n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprint(prefix, i))
+	}
+	return names
+}
+
 func setTagged(m command.Target, key string, ttl command.TTL, tags ...string) op {
 	return command.AppendSet(nil, command.Set, timeout, m, key, ttl, []byte("v"), tagsOf(tags...))
 }
@@ -201,6 +208,25 @@ func TestTagHistoryFindsTheFirstInvalidation(t *testing.T) {
 	h.Add(h.latest+1<<40, b.Hash(0), math.MaxInt64) // the gap saturates
 	want(other, h.latest-1<<31, 0)
 	want(other, h.latest-1<<39, h.latest-1<<39+1)
+}
+
+func TestTagHistoryFindsEachOfManyTags(t *testing.T) {
+	tags := tagsOf(numberedTags("own", command.MaxTags)...)
+	others := tagsOf(numberedTags("other", 4000)...)
+	var h TagHistory
+	for i := range others.Len() {
+		h.Add(2, others.Hash(i), 0)
+	}
+	if first := h.First(tags, 1); first != 0 {
+		t.Errorf("First = %d after invalidations of other tags, want 0", first)
+	}
+	for i := range tags.Len() {
+		version := h.latest + 1
+		h.Add(version, tags.Hash(i), 0)
+		if first := h.First(tags, version-1); first != version {
+			t.Fatalf("tag %d: First = %d, want %d", i, first, version)
+		}
+	}
 }
 
 func TestTagsAreChargedAtLeastTheirMemory(t *testing.T) {
