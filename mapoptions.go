@@ -101,7 +101,7 @@ func (o ttlFunc) applyMap(s *kv.MapOptions) error {
 // TagsFunc returns a [MapOption] that computes the tags of each value that is written or loaded through this
 // map, for example the rows that it was built from. [Cache.InvalidateTags] removes entries by tag.
 //
-// An entry carries at most 64 distinct tags of 1 to 255 bytes. A write returns [ErrInvalid] for an empty tag, and
+// An entry carries at most 1,024 distinct tags of 1 to 255 bytes. A write returns [ErrInvalid] for an empty tag, and
 // [ErrTooLarge] beyond those limits. GetOrLoad returns such a value without storing it, and logs the event
 // load_store_failed. Only a 64-bit hash of each tag is stored, so tags cannot be read back. Each counts about
 // 45 bytes towards the size of its entry.

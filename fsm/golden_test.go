@@ -169,7 +169,8 @@ func rareOperations() [][]op {
 		{registerLimit(a, 100), registerLimit(b, 200), overrideLimit(300)}, {retireAll(b)},
 		{registerLimit(process("a", 3), 0), overrideLimit(50)}, {setLimit(1, 2, 3), setLimit(1, 1, 4)},
 		{setTagged(pages, "a", noTTL, "x"), setTagged(pages, "b", noTTL, "y", "z"), deleteTagged("x", "w")},
-		{clearTagged(), incrementTagged(pages, "c", "x"), incrementTagged(pages, "c", "y"), deleteTagged("y")}}
+		{clearTagged(), incrementTagged(pages, "c", "x"), incrementTagged(pages, "c", "y"), deleteTagged("y")},
+		{setTagged(pages, "d", noTTL, numberedTags("", command.MaxTags)...)}}
 }
 
 // The golden log has only small entries.

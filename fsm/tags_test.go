@@ -60,6 +60,9 @@ func (m tagModel) step(r *replica, random *rand.Rand, now int64) (lossy bool) {
 	for range random.IntN(6) {
 		tags = append(tags, fmt.Sprint(random.IntN(1+random.IntN(300))))
 	}
+	if random.IntN(200) == 0 {
+		tags = append(tags, numberedTags(key+"/", random.IntN(command.MaxTags-len(tags)+1))...)
+	}
 	inMap := func(id string, _ []string) bool { return id[:1] == target.Name }
 	switch n := random.IntN(2000); {
 	case n < 1500:

@@ -9,7 +9,7 @@ import (
 
 const (
 	// maxBasketSize is the maximum number of products in a basket. Each product adds a tag, and imdgo
-	// allows at most 64 tags per entry.
+	// allows at most 1,024 tags per entry.
 	maxBasketSize = 50
 	// basketTTL bounds how long a basket stays stale if an invalidation is lost.
 	basketTTL = time.Minute

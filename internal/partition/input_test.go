@@ -58,6 +58,7 @@ func TestInvalidPagesAreRejected(t *testing.T) {
 		"cursor does not advance":      {More: true, Next: want.From},
 		"too many entries":             {Entries: make([]group.Entry, 2)},
 		"a negative number of entries": {Len: -1},
+		"invalid tags":                 {Entries: []group.Entry{{Tags: []byte{1}}}},
 	} {
 		if isValidPage(&page, want) {
 			t.Errorf("%s: isValidPage() = true, want false", name)

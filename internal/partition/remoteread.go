@@ -332,5 +332,6 @@ func (p *Partition) scan(ctx context.Context, node processID, q scanRequest) *gr
 func isValidPage(p *group.Page, want group.PageRequest) bool {
 	inRange := uint(p.Len) <= math.MaxInt32 && len(p.Entries) <= want.Limit
 	mustAdvance := p.More && want.Limit != 0 && p.Next.Resets == want.From.Resets
-	return inRange && (!mustAdvance || p.Next.After > want.From.After)
+	hasInvalidTags := slices.ContainsFunc(p.Entries, func(e group.Entry) bool { return !e.Tags.Valid() })
+	return inRange && !hasInvalidTags && (!mustAdvance || p.Next.After > want.From.After)
 }

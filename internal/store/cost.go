@@ -89,5 +89,5 @@ func (e *Entry) Cost() int64 { return e.size.cost(len(e.Key())) }
 
 // cost returns the cost of an entry with a value of size s and the given key length.
 func (s valueSize) cost(keyLen int) int64 {
-	return Cost(keyLen, s.bytes()) + int64(s.tags())*postingCost
+	return Cost(keyLen, s.bytes()) + int64(s.tags)*postingCost
 }

@@ -154,10 +154,10 @@ func (e *Entry) Value() *Value { return e.value.Load() }
 // Tags returns the tags of the current value. For an untagged entry, it avoids the CPU cache miss of
 // reading that value. Only the writer of the map may call it.
 func (e *Entry) Tags() command.Tags {
-	if e.size.tags() == 0 {
+	if e.size.tags == 0 {
 		return nil
 	}
-	return e.value.Load().Tags()
+	return e.value.Load().readTags()
 }
 
 // MarkForRenewal records that this node has yet to extend the entry's expiry with a [command.Renew]

@@ -127,7 +127,7 @@ func (m *Map) invariants() (err error) {
 		case v == nil:
 			err = fmt.Errorf("%q has no value", key)
 		case v.size() != e.size:
-			err = fmt.Errorf("%q has a value of %d bytes but the size %d", key, v.size(), e.size)
+			err = fmt.Errorf("%q has a value of size %v but the size %v", key, v.size(), e.size)
 		case e.expiring != (v.expiry != 0) || (e.expiring && e.slotID == 0):
 			err = fmt.Errorf("%q with expiry %d: expiring: %v, in a slot: %v", key, v.expiry, e.expiring, e.slotID != 0)
 		case e.expiring && m.expiries.slotsByID[e.slotID].first.expiry > v.expiry:
@@ -139,7 +139,10 @@ func (m *Map) invariants() (err error) {
 		}
 		entries++
 		last = e.Number()
-		stored := len(v.Bytes()) + len(v.Tags()) + min(len(v.Tags()), 1)
+		stored := len(v.Bytes())
+		if len(v.Tags()) > 0 {
+			stored += len(command.AppendTags(nil, v.Tags()))
+		}
 		bytes += len(key) + stored
 		if want := Cost(len(key), stored) + int64(v.Tags().Len())*postingCost; e.Cost() != want {
 			err = fmt.Errorf("%q costs %d bytes, want %d", key, e.Cost(), want)

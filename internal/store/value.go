@@ -1,6 +1,7 @@
 package store
 
 import (
+	"encoding/binary"
 	"unsafe"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -9,8 +10,8 @@ import (
 // A Value is an entry's encoded value together with its version, expiry time, format and [Birth] time. It
 // is immutable: a write installs a new Value, so readers need no lock and views need no copy.
 //
-// In memory, the struct is followed by the encoded value and, if the value has tags, by their count (one
-// byte) and the tags.
+// In memory, the struct is followed by the encoded value and, if the value has tags, by the result of
+// [command.AppendTags].
 //
 // All of these share one pointer-free allocation, which the garbage collector does not scan. A struct with
 // a slice would need two allocations per write and cost the state machine a third of its throughput. The
@@ -37,8 +38,11 @@ const (
 	birthUnitBits = 20
 	// taggedBit is set if the value has tags. No version is that high; see [command.MaxVersion].
 	taggedBit = 1 << 63
+	// maxCountSize is the maximum size of the number of tags, in bytes.
+	maxCountSize = 2
 
-	_ uint = 1<<sizeBits - 1 - command.MaxOp // compiles only if the largest value's length fits in sizeBits
+	_ uint = 1<<(7*maxCountSize) - 1 - command.MaxTags // compiles only if every count fits in maxCountSize
+	_ uint = 1<<sizeBits - 1 - command.MaxOp           // compiles only if the largest value's length fits in sizeBits
 )
 
 // Birth is the cluster time from which the age of an entry counts. It is rounded up to about a
@@ -69,7 +73,8 @@ type Header struct {
 // NewValue returns a Value with a copy of data and tags. They usually point into a log entry, which must not stay
 // in memory.
 func NewValue(h Header, data []byte, tags command.Tags) *Value {
-	words := make([]uint64, (valueHeaderSize+sizeOf(data, tags).bytes()+7)/8)
+	size := sizeOf(data, tags).bytes()
+	words := make([]uint64, (valueHeaderSize+size+7)/8)
 	v := (*Value)(unsafe.Pointer(unsafe.SliceData(words)))
 	v.version = h.Version
 	v.expiry = h.Expiry
@@ -78,23 +83,30 @@ func NewValue(h Header, data []byte, tags command.Tags) *Value {
 	copy(v.Bytes(), data)
 	if len(tags) > 0 {
 		v.version |= taggedBit
-		command.AppendTags(v.trailer(1 + len(tags))[:0], tags)
+		command.AppendTags(v.trailer(size - len(data))[:0], tags)
 	}
 	return v
 }
 
-// valueSize holds the length of an encoded value in its low sizeBits bits, and the number of tags above.
-type valueSize uint32
-
-func sizeOf(data []byte, tags command.Tags) valueSize {
-	return valueSize(len(data) | tags.Len()<<sizeBits)
+// valueSize holds what the cost of a value depends on.
+type valueSize struct {
+	length uint32 // of the encoded value, in bytes
+	tags   uint32 // the number of tags
 }
 
-func (s valueSize) tags() int { return int(s >> sizeBits) }
+func sizeOf(data []byte, tags command.Tags) valueSize {
+	return valueSize{uint32(len(data)), uint32(tags.Len())}
+}
 
 // bytes returns the number of bytes that follow the header of the [Value].
 func (s valueSize) bytes() int {
-	return int(s&(1<<sizeBits-1)) + min(s.tags(), 1) + s.tags()*command.TagSize
+	switch {
+	case s.tags == 0:
+		return int(s.length)
+	case s.tags < 1<<7: // the count is a varint
+		return int(s.length + 1 + s.tags*command.TagSize)
+	}
+	return int(s.length + maxCountSize + s.tags*command.TagSize)
 }
 
 func (v *Value) size() valueSize { return sizeOf(v.Bytes(), v.Tags()) }
@@ -118,7 +130,13 @@ func (v *Value) Tags() command.Tags {
 	if v.version&taggedBit == 0 {
 		return nil
 	}
-	return v.trailer(1 + int(v.trailer(1)[0])*command.TagSize)[1:]
+	return v.readTags()
+}
+
+// readTags returns the tags of a value that has some. It is separate, so that its callers can be inlined.
+func (v *Value) readTags() command.Tags {
+	count, n := binary.Uvarint(v.trailer(maxCountSize))
+	return v.trailer(n + int(count)*command.TagSize)[n:]
 }
 
 // Format returns the encoding and the schema version of the value.

@@ -1,7 +1,9 @@
 package store
 
 import (
+	"bytes"
 	"runtime"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -43,5 +45,26 @@ func TestValuesOfEveryLength(t *testing.T) {
 		if string(v.Bytes()) != data || cap(v.Bytes()) != n || v.Version() != 1 || v.Expiry() != 2 {
 			t.Fatalf("value of %d bytes does not round-trip: got %q with capacity %d", n, v.Bytes(), cap(v.Bytes()))
 		}
+	}
+}
+
+func TestValuesWithEveryNumberOfTags(t *testing.T) {
+	var names []string
+	h := Header{command.MaxVersion, 2, command.NewFormat(2).WithSchema(3).WithMark(), birthMask}
+	for n := range command.MaxTags + 1 {
+		tags := command.NewTags(names)
+		v := NewValue(h, []byte("data"), tags)
+		got := Header{v.Version(), v.Expiry(), v.Format(), v.Birth()}
+		if got != h || string(v.Bytes()) != "data" || !bytes.Equal(v.Tags(), tags) {
+			t.Fatalf("value with %d tags does not round-trip: got %+v, %q and %d tags", n, got, v.Bytes(), v.Tags().Len())
+		}
+		want := len("data")
+		if n > 0 {
+			want += len(command.AppendTags(nil, tags))
+		}
+		if v.StoredBytes() != want {
+			t.Fatalf("value with %d tags takes %d bytes, want %d", n, v.StoredBytes(), want)
+		}
+		names = append(names, strconv.Itoa(n))
 	}
 }

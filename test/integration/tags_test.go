@@ -118,8 +118,8 @@ func TestWritesReplaceOrKeepTags(t *testing.T) {
 
 func TestInvalidTagsAreRejected(t *testing.T) {
 	t.Parallel()
-	tags := [][]string{{"a", ""}, {strings.Repeat("t", 256)}, manyKeys("", 65),
-		append(manyKeys("", 63), strings.Repeat("t", 255))}
+	tags := [][]string{{"a", ""}, {strings.Repeat("t", 256)}, manyKeys("", 1025),
+		append(manyKeys("", 1023), strings.Repeat("t", 255))}
 	runOnAllNodes(t, "", func(t *testing.T, s *fixture, all [3]mapOf[int]) {
 		m, cache := all[0], s.Node("n1").Cache
 		for v, want := range []error{imdgo.ErrInvalid, imdgo.ErrTooLarge, imdgo.ErrTooLarge} {
@@ -251,7 +251,7 @@ func TestTagInvalidatedAcrossALeaderChange(t *testing.T) {
 func TestOnlyCallersAfterTheInvalidationLoadAgain(t *testing.T) {
 	t.Parallel()
 	uncached := imdgo.TTLFunc(func(string, int) time.Duration { return 0 })
-	tooMany := imdgo.TagsFunc(func(_ string, v int) []string { return append(manyKeys("", min(v, 1)*64), "tea") })
+	tooMany := imdgo.TagsFunc(func(_ string, v int) []string { return append(manyKeys("", min(v, 1)*1024), "tea") })
 	for name, c := range map[string]struct {
 		invalidator string
 		opts        []imdgo.MapOption

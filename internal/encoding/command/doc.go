@@ -40,7 +40,7 @@
 //	ttl = flags nanoseconds, options = count (field value)*, process = member origin
 //	format = flags [schema]                           (four bytes, big endian; see [Format])
 //	pair = key value pairTTL tags                     (pairTTL is a signed varint; see [PairTTL])
-//	tags = count hash*                                (one byte, and eight each; see [Tags])
+//	tags = count hash*                                (eight bytes per hash; see [Tags])
 //
 // protocol, kind, flags and integer take one byte each. origin and cluster take eight bytes, big
 // endian. Byte strings, such as member, are length-prefixed. wallTime and delta are signed varints; all

@@ -18,10 +18,10 @@ const (
 	// a median of 50 ms and a maximum of 115 ms, with three nodes in one process on two cores, and three
 	// times that if other processes compete for the cores.
 	MaxElements = 25_000
-	// MaxContent is the maximum total size of an operation's keys and values, in bytes. A value of this
-	// size blocks other writes about as long as MaxElements entries do.
+	// MaxContent is the maximum total size of an operation's keys, values and tags, in bytes. A value of this
+	// size blocks other writes about as long as MaxElements entries do. Tags take longer, because each is indexed.
 	MaxContent = 16<<20 + MaxKey
-	// OpOverhead is the maximum size of an operation excluding its keys and values, in bytes.
+	// OpOverhead is the maximum size of an operation excluding its keys, values and tags, in bytes.
 	OpOverhead = 1024
 	// MaxOp is the maximum size of an operation, in bytes.
 	MaxOp = MaxContent + OpOverhead

@@ -12,7 +12,7 @@ import (
 
 const (
 	// MaxTags is the maximum number of tags of an entry.
-	MaxTags = 64
+	MaxTags = 1024
 	// TagSize is the size of an encoded tag, in bytes.
 	TagSize = 8
 )
@@ -58,15 +58,21 @@ func (t Tags) Valid() bool {
 }
 
 // AppendTags appends the number of an entry's tags, and the tags.
-func AppendTags(dst []byte, t Tags) []byte { return append(append(dst, byte(t.Len())), t...) }
+func AppendTags(dst []byte, t Tags) []byte {
+	return append(binary.AppendUvarint(dst, uint64(t.Len())), t...)
+}
 
 // ReadTags decodes the result of [AppendTags]. The result aliases the input.
 func ReadTags(r *codec.Reader) Tags {
-	n := int(r.Byte("number of tags"))
+	n := r.Uvarint("number of tags")
 	if n == 0 {
 		return nil
 	}
-	t := Tags(r.Take("tags", n*TagSize))
+	if n > MaxTags {
+		r.Fail("number of tags")
+		return nil
+	}
+	t := Tags(r.Take("tags", int(n)*TagSize))
 	if !t.Valid() {
 		r.Fail("tags")
 	}
