@@ -40,15 +40,22 @@ func (l *limiter) setBudget(b command.Budget) {
 func (l *limiter) startLogEntry(index uint64, d *command.Decisions) error {
 	l.logIndex = index
 	l.deferral = d.Defer
-	for remaining := d.Expire; remaining > 0; {
-		n := l.expireNext(nil)
-		if n == 0 {
+	end := l.state.removedWeight + int64(d.Expire)
+	for l.state.removedWeight < end {
+		expired := l.expireNext(nil)
+		if expired == 0 {
 			break
 		}
-		remaining -= n
 	}
 	return l.victims.read(l.state.maps, &d.Victims)
 }
+
+// tagsPerWeight is the number of tags that count as one more entry.
+const tagsPerWeight = 32
+
+// removalWeight returns the number of entries that e counts as in the bounds on the removals of one log entry. Those
+// bound the time for which writes wait, and each tag must be removed from the index.
+func removalWeight(e *store.Entry) int64 { return int64(1 + e.Tags().Len()/tagsPerWeight) }
 
 // finishLogEntry removes entries that exceed lowered limits, and discards the unused victims.
 func (l *limiter) finishLogEntry() {
@@ -64,11 +71,14 @@ func (l *limiter) finishLogEntry() {
 // shrink removes expired entries, and then victims, until s is within its limits or, if s is nil, the
 // state is within its target. It stops after about maxShrinkEntries; later log entries remove the rest.
 func (l *limiter) shrink(s *mapState) {
-	for n := 0; n < maxShrinkEntries && l.needsShrinking(s); n++ {
+	end := l.state.removedWeight + maxShrinkEntries
+	for l.state.removedWeight < end && l.needsShrinking(s) {
 		expired := l.expireNext(s)
 		if expired > 0 {
-			n += expired - 1
-		} else if !l.victims.evictNext(s, nil) {
+			continue
+		}
+		evicted := l.victims.evictNext(s, nil)
+		if !evicted {
 			return
 		}
 	}

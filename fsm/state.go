@@ -29,6 +29,10 @@ type state struct {
 	removals      removals               // when keys were last removed, to reject stale loaded values
 	tagHistory    TagHistory             // when tags were last invalidated, for the same purpose
 	registrations map[MapID]Registration // which processes have each map open; see Registry
+
+	// removedWeight is the total [removalWeight] of the removed entries. It is not replicated, so only its growth
+	// within a log entry has a meaning.
+	removedWeight int64
 }
 
 // mapContents is the replicated part of a map. It includes the kind of eviction policy, but not the policy's queues:

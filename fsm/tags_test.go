@@ -279,3 +279,20 @@ func TestLargeInvalidationBoundsTheChangeLog(t *testing.T) {
 		t.Errorf("the log held %d bytes, and now starts at %d; want a gap after %d", peak, l.Latest().First, next)
 	}
 }
+
+func TestLogEntryRemovesFewerEntriesIfTheyHaveManyTags(t *testing.T) {
+	const entries, weight = 100, 1 + command.MaxTags/tagsPerWeight
+	r := newReplica(t)
+	tags := numberedTags("", command.MaxTags)
+	for i := range entries {
+		r.do(0, setTagged(sessions, fmt.Sprint(i), explicitTTL(second), tags...))
+	}
+	r.apply(second, &command.Decisions{Expire: 10 * weight})
+	if left := r.Account().Entries; left != entries-10 {
+		t.Errorf("%d entries are left after the expiry, want %d", left, entries-10)
+	}
+	r.apply(second, &command.Decisions{Limit: command.Budget{Member: "n1", Bytes: 1}})
+	if left, want := r.Account().Entries, entries-10-(maxShrinkEntries+weight-1)/weight; left != want {
+		t.Errorf("%d entries are left after the limit was lowered, want %d", left, want)
+	}
+}
