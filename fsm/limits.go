@@ -274,14 +274,13 @@ func (g *growth) add(h growth) {
 	g.writtenEntries += h.writtenEntries
 }
 
-// growthOf returns the growth of the map if an entry of the given [store.TaggedCost] is written. e is the
-// existing entry, or nil.
-func (s *mapState) growthOf(e *store.Entry, cost int64) growth {
-	cost += s.overhead()
+// growthOf returns the growth of the map if an entry is written. e is the existing entry, or nil.
+func (s *mapState) growthOf(e *store.Entry, key, data []byte, tags command.Tags) growth {
+	cost := store.TaggedCost(key, data, tags) + s.overhead()
 	if e == nil {
 		return growth{bytes: cost, entries: 1, writtenBytes: cost, writtenEntries: 1}
 	}
-	return growth{bytes: cost - s.costOf(e), writtenBytes: cost, writtenEntries: 1}
+	return growth{bytes: e.CostChange(data, tags), writtenBytes: cost, writtenEntries: 1}
 }
 
 // fits reports whether the map's own limits allow the growth.

@@ -98,7 +98,7 @@ func (s *mapState) put(e *store.Entry, key, data []byte, tags command.Tags, h st
 		displaced = old
 	}
 	s.retentions.retain(e)
-	if delta := store.TaggedCost(key, data, tags) - e.Cost(); delta != 0 {
+	if delta := e.CostChange(data, tags); delta != 0 {
 		s.addCost(delta)
 		if s.policy != nil {
 			s.policy.Resize(e, delta)

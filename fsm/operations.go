@@ -99,11 +99,10 @@ func (x *executor) set(s *mapState, op *command.Op) command.Result {
 			return command.Result{Code: command.ConditionFailed, Version: version}
 		}
 	}
-	cost := store.TaggedCost(op.Key, op.Value, op.Tags)
-	g := s.growthOf(e, cost)
+	g := s.growthOf(e, op.Key, op.Value, op.Tags)
 	if !x.limiter.fitsAllLimits(s, g) && s.removeExpired(entryList(e)) {
 		e = nil
-		g = s.growthOf(nil, cost)
+		g = s.growthOf(nil, op.Key, op.Value, op.Tags)
 	}
 	code := x.limiter.reserve(s, g, entryList(e))
 	if code != command.Applied {
@@ -168,7 +167,7 @@ func (x *executor) setMany(s *mapState, op *command.Op) command.Result {
 		// assumes that their memory has been freed.
 		op.Pairs(func(key, value []byte, ttl command.PairTTL, tags command.Tags) {
 			e := s.find(key)
-			if e != nil && ttl != command.Remove && s.growthOf(e, store.TaggedCost(key, value, tags)).bytes < 0 {
+			if e != nil && ttl != command.Remove && e.CostChange(value, tags) < 0 {
 				put(e, key, value, ttl, tags)
 			}
 		})
@@ -211,7 +210,7 @@ func (x *executor) reserveMany(s *mapState, op *command.Op) ([]*store.Entry, com
 	var maxGrowth growth
 	op.Pairs(func(key, value []byte, ttl command.PairTTL, tags command.Tags) {
 		if ttl != command.Remove {
-			maxGrowth.add(s.growthOf(nil, store.TaggedCost(key, value, tags)))
+			maxGrowth.add(s.growthOf(nil, key, value, tags))
 		}
 	})
 	if x.limiter.fitsAllLimits(s, maxGrowth) {

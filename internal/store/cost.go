@@ -28,12 +28,12 @@ const entryCost = 62
 
 // Cost returns the number of bytes that an entry with the given key and value lengths counts
 // against the memory budget. Tags and the LRU policy add to it.
-func Cost(keyLen, valueLen int) int64 {
-	return entryCost + entryBytes(keyLen) + AllocSize(valueHeaderSize+valueLen)
-}
+func Cost(keyLen, valueLen int) int64 { return keyCost(keyLen) + AllocSize(valueHeaderSize+valueLen) }
 
 // TaggedCost is like [Cost], but includes the cost of tags.
-func TaggedCost(key, data []byte, tags command.Tags) int64 { return sizeOf(data, tags).cost(len(key)) }
+func TaggedCost(key, data []byte, tags command.Tags) int64 {
+	return keyCost(len(key)) + sizeOf(data, tags).cost()
+}
 
 // sizeClasses are the sizes to which Go's allocator rounds allocations up. The list is a fixed copy,
 // because nodes built with different Go releases must agree on it.
@@ -85,9 +85,21 @@ func entryBytes(n int) int64 {
 func (e *Entry) HeapBytes() int64 { return entryBytes(len(e.Key())) }
 
 // Cost implements [eviction.Item]. It returns the [TaggedCost] of the entry.
-func (e *Entry) Cost() int64 { return e.size.cost(len(e.Key())) }
+func (e *Entry) Cost() int64 { return keyCost(len(e.Key())) + e.size.cost() }
 
-// cost returns the cost of an entry with a value of size s and the given key length.
-func (s valueSize) cost(keyLen int) int64 {
-	return Cost(keyLen, s.bytes()) + int64(s.tags)*postingCost
+// CostChange returns the amount by which the cost of the entry grows if its value is replaced.
+func (e *Entry) CostChange(data []byte, tags command.Tags) int64 {
+	size := sizeOf(data, tags)
+	if size == e.size {
+		return 0
+	}
+	return size.cost() - e.size.cost()
+}
+
+// keyCost returns the part of an entry's cost that does not depend on its value.
+func keyCost(keyLen int) int64 { return entryCost + entryBytes(keyLen) }
+
+// cost returns the rest of the cost of an entry with a value of size s.
+func (s valueSize) cost() int64 {
+	return AllocSize(valueHeaderSize+s.bytes()) + int64(s.tags)*postingCost
 }

@@ -68,7 +68,11 @@ func (m *testMap) set(key, value string, expiry int64, tags ...string) *Entry {
 	m.version++
 	v := NewValue(Header{Version: m.version, Expiry: expiry}, []byte(value), command.NewTags(tags))
 	if e := m.Get(key); e != nil {
+		want := e.Cost() + e.CostChange(v.Bytes(), v.Tags())
 		m.Replace(e, v, m.now)
+		if e.Cost() != want {
+			m.t.Fatalf("%q costs %d bytes, and CostChange predicted %d", key, e.Cost(), want)
+		}
 		return e
 	}
 	return m.Insert(key, v, m.now)

@@ -170,9 +170,15 @@ func (b *ReadBudget) removeSegment(s *readSegment) {
 // The caller must modify the entry first, so that either entryChanged sees what a concurrent reader has added, or
 // that reader sees the modification.
 func (b *ReadBudget) entryChanged(t *readTable, x *index, e *Entry, old *Value) {
+	if e.localBits.Load()&slotBit != 0 { // Entry.has would exceed the budget for inlining
+		b.updateSlot(t, x, e, old)
+	}
+}
+
+// updateSlot is entryChanged for an entry that has a slot.
+func (b *ReadBudget) updateSlot(t *readTable, x *index, e *Entry, old *Value) {
 	v := e.value.Load()
-	needsUpdate := e.has(decodedBit) || (v == nil && e.has(slotBit))
-	if !needsUpdate {
+	if v != nil && !e.has(decodedBit) {
 		return
 	}
 	b.mu.Lock()
