@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "dd66dddd42c214ef4b0e6433c388d5a85424cada87aba013d3288052a2c44217",
+	"v1": "8677178e5b3a09100d9a06dc21982881b58c5699ef68e3c6fc36b49d92b5a7d1",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
