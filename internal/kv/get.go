@@ -73,10 +73,13 @@ func (r *reader) decodesDirectly(f command.Format) bool {
 // type.
 func (r *reader) sharedValue(found store.Found) any {
 	d := found.Decoded
-	if d == nil || !r.sharesValues || (d.Format != r.format && d.Format != r.format.WithMark()) {
+	if d == nil || !r.sharesValues {
 		return nil
 	}
-	return d.Value
+	if d.Format == r.format || d.Format == r.format.WithMark() { // a map without TagsFunc reads marked values too
+		return d.Value
+	}
+	return nil
 }
 
 // share measures found.Decoded, and adds it to the read table. variable points to its value field. A value whose

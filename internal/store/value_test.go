@@ -56,7 +56,7 @@ func TestValuesWithEveryNumberOfTags(t *testing.T) {
 		v := NewValue(h, []byte("data"), tags)
 		got := Header{v.Version(), v.Expiry(), v.Format(), v.Birth()}
 		if got != h || string(v.Bytes()) != "data" || !bytes.Equal(v.Tags(), tags) {
-			t.Fatalf("value with %d tags does not round-trip: got %+v, %q and %d tags", n, got, v.Bytes(), v.Tags().Len())
+			t.Fatalf("%d tags: got %+v, %q and %d tags", n, got, v.Bytes(), v.Tags().Len())
 		}
 		want := len("data")
 		if n > 0 {
