@@ -116,6 +116,35 @@ func TestWritesReplaceOrKeepTags(t *testing.T) {
 	}, tagsFromKey, imdgo.MaxIdle(3*time.Second))
 }
 
+// In a partitioned map, n4 reads some of the entries from other nodes.
+func TestEntriesWith1024Tags(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
+		s.Start("n4")
+		s.WaitReady()
+		pages := manyKeys("page", 40)
+		tags := imdgo.TagsFunc(func(key string, _ int) []string { return manyKeys(key+"/", 1024) })
+		m, other := openOn[int](t, s, "n1", tags), openOn[int](t, s, "n4", tags)
+		loads := 0
+		load := func(_ context.Context, keys []string) (map[string]int, error) {
+			loads += len(keys)
+			return valuesFor(keys, 1), nil
+		}
+		for _, m := range []mapOf[int]{m, other, m} {
+			values, err := m.GetOrLoadMany(ctx, pages, load)
+			wantResults(t, result(len(values), err, loads), "40 <nil> 40")
+			time.Sleep(time.Second)
+		}
+		for i, page := range pages {
+			_, err := openOn[int](t, s, "n4").Update(ctx, page, addOne)
+			wantResults(t, result(err), "<nil>", readLatest(other, page), "2")
+			invalidateTags(t, s.Node("n2"), fmt.Sprint(page, "/", i*1023/39))
+			wantResults(t, readLatest(other, page), "nothing")
+		}
+	})
+}
+
 func TestInvalidTagsAreRejected(t *testing.T) {
 	t.Parallel()
 	tags := [][]string{{"a", ""}, {strings.Repeat("t", 256)}, manyKeys("", 1025),
