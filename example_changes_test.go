@@ -313,8 +313,9 @@ func ExampleTagsFunc() {
 	// tea with milk: 5 <nil>
 }
 
-// This example logs a user out everywhere. After an outage, a retry can also end sessions that the
-// user has started since, and an overflow of the pending invalidations ends those of all users.
+// This example logs a user out everywhere. Adding TagsFunc to a map hides its existing sessions, and changing
+// the tags needs a new SchemaVersion. After an outage, a retry can also end sessions that the user has started
+// since, and an overflow of the pending invalidations ends those of all users.
 func ExampleCache_InvalidateTags() {
 	cache := newCache()
 	defer cache.Close()

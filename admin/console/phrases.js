@@ -16,7 +16,7 @@ const PHRASES = {
   drain_expired: 'returned to service, because its process was not stopped',
   member_drained: 'is drained',
   decode_failed: 'has entries that a program cannot decode',
-  schema_mismatch: 'found entries with another schema version',
+  schema_mismatch: 'found entries with another schema version, or without TagsFunc',
   entry_deleted: d => `: ${d.actor} deleted ${short(d.key)}`,
   entry_set: d => `: ${d.actor} set ${short(d.key)}`,
   entry_ttl_changed: d => `: ${d.actor} changed the expiry of ${short(d.key)}`,

@@ -42,7 +42,7 @@ type Entry struct {
 // ErrInvalid, because JSON does not determine their Go types. It cannot check a value against the
 // application's type either. If that type cannot hold the value, the application's Get reports a miss, and
 // its GetOrLoad replaces the entry. Values are written in the encoding that the application used last, and
-// without a schema version.
+// without a schema version. They are not marked, so a map with a TagsFunc does not read them.
 type Map struct {
 	kv            *kv.Map
 	typed         kv.Typed[string, []byte]

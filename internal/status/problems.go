@@ -191,7 +191,7 @@ func (s *Status) schemaProblems() (problems []monitor.Problem) {
 func describeMismatch(name string, m *kv.Mismatch) string {
 	if m.Own.SharesSchema(m.Stored) {
 		return fmt.Sprintf("the map %q has entries that were written without TagsFunc, which a map with TagsFunc "+
-			"does not read: this is normal after a rollout that adds it; otherwise, give every writer the TagsFunc", name)
+			"does not read: this is normal after a rollout that adds it; otherwise, add it to every writer", name)
 	}
 	advice := fmt.Sprintf("open the map with SchemaVersion(%d)", m.Stored.Schema())
 	if m.LacksMark() {

@@ -49,7 +49,7 @@ var Kinds = map[string]Kind{
 
 	"entries_lost":          {Past, "entries", "The cluster has lost its entries"},
 	"invalidations_pending": {Warning, "entries", "%s has pending invalidations"},
-	"schema_mismatch":       {Advisory, "entries", "%s found entries with another schema version"},
+	"schema_mismatch":       {Advisory, "entries", "%s found entries with another schema version, or without TagsFunc"},
 
 	"partition_unavailable":      {Severe, "partitions", "Reads and writes are failing in some partitions"},
 	"placement_rejected":         {Severe, "partitions", "%s rejected the placement table"},
