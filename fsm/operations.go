@@ -47,6 +47,8 @@ func (x *executor) applyOp(op *command.Op) command.Result {
 		return x.registry.override(op)
 	case command.SetOptions:
 		return x.registry.setOptions(op)
+	case command.Invalidate:
+		return x.invalidate(op)
 	case command.DeleteTagged:
 		return x.deleteTagged(op)
 	case command.ClearTagged:
@@ -272,6 +274,37 @@ func (x *executor) deleteIfVersion(s *mapState, op *command.Op) command.Result {
 	return command.Result{Code: command.Applied}
 }
 
+// invalidate applies all removals of an Invalidate, or none.
+func (x *executor) invalidate(op *command.Op) command.Result {
+	for i, removal := range op.Removals() {
+		s := x.state.maps[string(removal.Map)]
+		namesMap := removal.Kind == command.Delete || removal.Kind == command.Clear
+		if namesMap && s != nil && s.mapType != removal.Type {
+			return command.Result{Code: command.MapMismatch, Version: uint64(i)}
+		}
+	}
+	for _, removal := range op.Removals() {
+		x.applyRemoval(removal)
+	}
+	return command.Result{Code: command.Applied}
+}
+
+// applyRemoval applies one removal of an Invalidate. If its map does not exist, the removal is only recorded, because
+// a load for that map may be running.
+func (x *executor) applyRemoval(op *command.Op) {
+	exists := x.state.maps[string(op.Map)] != nil
+	switch {
+	case op.Kind == command.Delete && !exists:
+		version := x.state.nextVersion().Version
+		mapHash := nameHash(op.Map)
+		op.Keys(func(key []byte) { x.history.recordRemoval(mapHash, xxhash.Sum64(key), version) })
+	case op.Kind == command.Clear && !exists:
+		x.history.recordRemoval(nameHash(op.Map), wholeMap, x.state.nextVersion().Version)
+	default:
+		x.applyOp(op)
+	}
+}
+
 // deleteTagged removes every entry, in any map, that carries one of the operation's tags.
 func (x *executor) deleteTagged(op *command.Op) command.Result {
 	version := x.state.nextVersion().Version
@@ -281,7 +314,7 @@ func (x *executor) deleteTagged(op *command.Op) command.Result {
 			op.Keys(func(key []byte) {
 				tag := binary.BigEndian.Uint64(key)
 				for e := s.entries.FirstWithTag(tag); e != nil; e = s.entries.FirstWithTag(tag) {
-					x.invalidate(s, e, version)
+					x.removeTagged(s, e, version)
 				}
 			})
 		}
@@ -295,15 +328,15 @@ func (x *executor) clearTagged() command.Result {
 	x.state.tagHistory.addAll(version)
 	for _, s := range x.state.maps {
 		for e := s.entries.FirstTagged(); e != nil; e = s.entries.FirstTagged() {
-			x.invalidate(s, e, version)
+			x.removeTagged(s, e, version)
 		}
 	}
 	return command.Result{Code: command.Applied}
 }
 
-// invalidate removes an entry and records the removal as a Delete of its key would, so that a reload of the
+// removeTagged removes an entry and records the removal as a Delete of its key would, so that a reload of the
 // key that is already running cannot store the entry again.
-func (x *executor) invalidate(s *mapState, e *store.Entry, version uint64) {
+func (x *executor) removeTagged(s *mapState, e *store.Entry, version uint64) {
 	x.history.recordRemoval(s.nameHash, e.Hash(), version)
 	s.remove(e)
 	x.invalidations.Add(1)

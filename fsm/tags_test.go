@@ -37,11 +37,12 @@ func incrementTagged(m command.Target, key string, tags ...string) op {
 }
 
 func deleteTagged(tags ...string) op {
-	var keys []string
-	for key := range tagsOf(tags...).Keys() {
-		keys = append(keys, string(key))
+	encoded := tagsOf(tags...)
+	hashes := make([]uint64, encoded.Len())
+	for i := range hashes {
+		hashes[i] = encoded.Hash(i)
 	}
-	return command.AppendDeleteTagged(nil, timeout, keys)
+	return command.AppendDeleteTagged(nil, timeout, hashes)
 }
 
 func clearTagged() op { return command.AppendClearTagged(nil, timeout) }

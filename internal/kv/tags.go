@@ -161,7 +161,11 @@ func (r *tagRemover) send(ctx context.Context, i int, g raftGroup, tags []string
 		if len(tags) == 0 {
 			return command.AppendClearTagged(dst, timeout)
 		}
-		return command.AppendDeleteTagged(dst, timeout, tags)
+		hashes := make([]uint64, len(tags))
+		for i, tag := range tags {
+			hashes[i] = command.Tags(tag).Hash(0)
+		}
+		return command.AppendDeleteTagged(dst, timeout, hashes)
 	})
 	if err != nil {
 		return err

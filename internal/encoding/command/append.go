@@ -92,11 +92,16 @@ func AppendDelete(dst []byte, timeout uint64, m Target, keys []string) []byte {
 	return appendKeys(dst, keys)
 }
 
-// AppendDeleteTagged appends a DeleteTagged. Each tag is one of [Tags.Keys].
-func AppendDeleteTagged(dst []byte, timeout uint64, tags []string) []byte {
+// AppendDeleteTagged appends a DeleteTagged. Each tag is a hash; see [HashTag].
+func AppendDeleteTagged(dst []byte, timeout uint64, tags []uint64) []byte {
 	dst = append(dst, byte(DeleteTagged))
 	dst = binary.AppendUvarint(dst, timeout)
-	return appendKeys(dst, tags)
+	dst = binary.AppendUvarint(dst, uint64(len(tags)))
+	for _, tag := range tags {
+		dst = append(dst, TagSize)
+		dst = binary.BigEndian.AppendUint64(dst, tag)
+	}
+	return dst
 }
 
 // AppendClearTagged appends a ClearTagged.

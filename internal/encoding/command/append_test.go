@@ -41,7 +41,7 @@ func kindName(k Kind) string {
 	return [...]string{"NoOp", "Set", "SetIfAbsent", "SetIfVersion", "SetMany", "Delete",
 		"DeleteIfVersion", "SetTTL", "Clear", "Declare", "Barrier", "Drop", "Checksum",
 		"Increment", "SetManyIfUnchanged", "Renew", "Register", "Retire", "Override", "SetOptions",
-		"DeleteTagged", "ClearTagged", "Overdue"}[k]
+		"DeleteTagged", "ClearTagged", "Overdue", "Invalidate"}[k]
 }
 
 func TestEveryKindHasRoundTripTest(t *testing.T) {

@@ -32,6 +32,7 @@ type operation struct {
 	processes   []Process
 	set         OptionSet
 	revision    Revision
+	removals    []operation
 }
 
 func (o operation) append(dst []byte) []byte {
@@ -76,7 +77,13 @@ func (o operation) append(dst []byte) []byte {
 	case SetOptions:
 		return AppendSetOptions(dst, o.timeout, o.target, o.revision, o.set)
 	case DeleteTagged:
-		return AppendDeleteTagged(dst, o.timeout, o.keys)
+		return AppendDeleteTagged(dst, o.timeout, hashesOf(Tags(strings.Join(o.keys, ""))))
+	case Invalidate:
+		dst = AppendInvalidate(dst, o.timeout, len(o.removals))
+		for _, removal := range o.removals {
+			dst = removal.append(dst)
+		}
+		return dst
 	case Overdue:
 		return append(dst, byte(Overdue), 0)
 	case ClearTagged:
@@ -88,6 +95,13 @@ func (o operation) append(dst []byte) []byte {
 	default:
 		return AppendNoOp(dst)
 	}
+}
+
+func hashesOf(tags Tags) (hashes []uint64) {
+	for i := range tags.Len() {
+		hashes = append(hashes, tags.Hash(i))
+	}
+	return hashes
 }
 
 // operationOf converts a decoded operation.
@@ -102,6 +116,10 @@ func operationOf(op *Op) operation {
 		})
 	case Delete, DeleteTagged, Renew:
 		op.Keys(func(k []byte) { o.keys = append(o.keys, string(k)) })
+	case Invalidate:
+		for _, removal := range op.Removals() {
+			o.removals = append(o.removals, operationOf(removal))
+		}
 	case Declare:
 		op.Options(func(option Option) { o.options = append(o.options, option) })
 	case Register:
@@ -163,6 +181,12 @@ func everyKind() []operation {
 		{kind: DeleteTagged, timeout: 10, keys: []string{tags[:TagSize], tags[TagSize:]}},
 		{kind: ClearTagged, timeout: 10},
 		{kind: Overdue},
+		{kind: Invalidate, timeout: 11, removals: []operation{
+			{kind: Delete, target: m, keys: []string{"a", ""}},
+			{kind: DeleteTagged, keys: []string{tags[:TagSize]}},
+			{kind: Clear, target: m},
+			{kind: ClearTagged},
+		}},
 	}
 }
 
@@ -172,7 +196,7 @@ func randomOperation(r *rand.Rand) operation {
 		return operation{}
 	}
 	o := operation{kind: kind, timeout: randomNumber(r) % uint64(MaxTimeout/time.Millisecond+1)}
-	if kind == Barrier || kind == Checksum || kind == Retire || kind == DeleteTagged || kind == ClearTagged {
+	if !kind.hasMap() || kind == Retire {
 		return o
 	}
 	o.target.Name = strings.TrimLeft(randomText(r, MaxName), "\x00") // otherwise it would be an internal map

@@ -25,7 +25,7 @@ type Op struct {
 	Expiry     int64  // for Renew: the new expiry, in cluster time
 	Integer    uint8  // for Increment: the integer type; see value.Integer
 	Delta      uint64 // for Increment: the amount to add, in two's complement
-	Count      int    // number of pairs, keys or options in list
+	Count      int    // number of pairs, keys, options or removals in list
 
 	list []byte
 }
@@ -64,6 +64,9 @@ func readBody(c *codec.Reader, op *Op) {
 		return
 	case op.Kind == DeleteTagged:
 		readList(c, op, 1+TagSize)
+		return
+	case op.Kind == Invalidate:
+		readRemovals(c, op)
 		return
 	case !hasMap:
 		return
@@ -128,7 +131,7 @@ func readBody(c *codec.Reader, op *Op) {
 // hasMap reports whether operations of this kind name a map.
 func (k Kind) hasMap() bool {
 	switch k {
-	case NoOp, Barrier, Checksum, Trial, DeleteTagged, ClearTagged, Overdue:
+	case NoOp, Barrier, Checksum, Trial, DeleteTagged, ClearTagged, Overdue, Invalidate:
 		return false
 	}
 	return true

@@ -21,11 +21,14 @@ const (
 // Two tags with the same hash invalidate each other's entries.
 type Tags []byte
 
+// HashTag returns the hash by which a tag is stored.
+func HashTag(name string) uint64 { return xxhash.Sum64String(name) }
+
 // NewTags returns the set of the named tags.
 func NewTags(names []string) Tags {
 	hashes := make([]uint64, 0, 8)
 	for _, name := range names {
-		hashes = append(hashes, xxhash.Sum64String(name))
+		hashes = append(hashes, HashTag(name))
 	}
 	slices.Sort(hashes)
 	tags := make(Tags, 0, len(hashes)*TagSize)
@@ -41,7 +44,7 @@ func (t Tags) Len() int { return len(t) / TagSize }
 // Hash returns the hash of tag i.
 func (t Tags) Hash(i int) uint64 { return binary.BigEndian.Uint64(t[i*TagSize:]) }
 
-// Keys yields each tag as a key for [AppendDeleteTagged].
+// Keys yields each tag in its encoded form.
 func (t Tags) Keys() iter.Seq[[]byte] { return slices.Chunk([]byte(t), TagSize) }
 
 // Valid reports whether an entry can have these tags.
