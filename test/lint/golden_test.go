@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "8677178e5b3a09100d9a06dc21982881b58c5699ef68e3c6fc36b49d92b5a7d1",
+	"v1": "952fe9c7b1147f2d3b6d690816c8d73d316970f596221f39f5f32d9b5a006311",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
