@@ -178,6 +178,19 @@ func ExamplePartitionedMap_Invalidate() {
 	// 2 <nil>
 }
 
+func ExamplePartitionedMap_InvalidateAll() {
+	stock, done := newStock()
+	defer done()
+
+	ctx := context.Background()
+	_ = stock.SetMany(ctx, map[string]int{"tea": 3, "milk": 5})
+	if err := stock.InvalidateAll(ctx); err != nil { // after an import has replaced the source
+		log.Fatal(err)
+	}
+	fmt.Println(stock.GetMany(ctx, "tea", "milk"))
+	// Output: map[] <nil>
+}
+
 func ExamplePartitionedMap_DeleteIfVersion() {
 	stock, done := newStock()
 	defer done()

@@ -594,6 +594,28 @@ func ExampleMap_Invalidate() {
 	// 390 <nil>
 }
 
+// InvalidateAll flushes a map, even if the request that changed its source has been canceled.
+func ExampleMap_InvalidateAll() {
+	cache := newCache()
+	defer cache.Close()
+
+	prices := openMap[string, int](cache, "prices", imdgo.TTL(time.Hour))
+	database := map[string]int{"tea": 350}
+	load := func(_ context.Context, item string) (int, error) { return database[item], nil }
+	fmt.Println(prices.GetOrLoad(context.Background(), "tea", load))
+
+	request, cancel := context.WithCancel(context.Background())
+	database = map[string]int{"tea": 390} // import a new price list
+	cancel()                              // the client disconnects
+	if err := prices.InvalidateAll(request); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(prices.GetOrLoad(context.Background(), "tea", load))
+	// Output:
+	// 350 <nil>
+	// 390 <nil>
+}
+
 // SetMany stores all entries or none. Local reads may briefly see a mix of old and new values;
 // Snapshot never does.
 func ExampleMap_SetMany() {

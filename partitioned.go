@@ -142,9 +142,17 @@ func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
 }
 
 // Invalidate removes cached copies of data that has changed at its source. See [Map.Invalidate].
-// Partitions retry independently, so one that is unavailable delays only its own keys.
+// Partitions retry independently, so one that is unavailable delays only its own keys, and
+// invalidations keep their order only within a partition. A node that is joining the cluster sends the removals
+// once it has learned of the partitions.
 func (m *PartitionedMap[K, V]) Invalidate(ctx context.Context, keys ...K) error {
 	return m.kv.Invalidate(guard.Context(ctx), m.typed.Keys(keys))
+}
+
+// InvalidateAll is [PartitionedMap.Invalidate] for all keys. See [Map.InvalidateAll]. Each partition serves
+// reads again as soon as it has applied the removal.
+func (m *PartitionedMap[K, V]) InvalidateAll(ctx context.Context) error {
+	return m.kv.InvalidateAll(guard.Context(ctx))
 }
 
 // DeleteIfVersion removes the entry under key if its version is old, and reports whether it did.
@@ -163,6 +171,7 @@ func (m *PartitionedMap[K, V]) Persist(ctx context.Context, key K) (found bool, 
 }
 
 // Clear removes all entries of the map. If some partitions fail, the error is a [*PartialError].
+// See also [PartitionedMap.InvalidateAll], which retries.
 func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
 	return partial[K](m.kv, m.kv.Clear(guard.Context(ctx)))
 }

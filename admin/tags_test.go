@@ -67,11 +67,6 @@ func TestInvalidTagRequestsChangeNothing(t *testing.T) {
 	for _, body := range []string{"", `{}`, `{"tags":["a",""]}`, `{"tag":"a"}`, `{"tags":["a"],"tags_base64":["!"]}`} {
 		c.do("POST /v1/tags:invalidate", body, 400)
 	}
-	tooMany := `"a"`
-	for i := range 1024 {
-		tooMany += fmt.Sprintf(`,"%d"`, i)
-	}
-	c.do("POST /v1/tags:invalidate", `{"tags":[`+tooMany+`]}`, 413)
 	c.do("DELETE /v1/tags/"+strings.Repeat("a", 256), "", 413)
 	c.with("If-Match", `"1"`).do("DELETE /v1/tags/a", "", 400)
 	if m.Len() != 1 || len(tagEvents(cache)) != 0 {

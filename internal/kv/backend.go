@@ -40,8 +40,6 @@ type backend interface {
 	barrier(ctx context.Context, eventual bool) error
 	// checkTags implements [Shard.CheckTags].
 	checkTags(ctx context.Context, timeout time.Duration, checks []*TagCheck)
-	// tagPosition returns the position of the shard's group for the [tagRemover].
-	tagPosition() invalidation.Position
 }
 
 // replicatedBackend reads a shard in the metadata group.
@@ -81,15 +79,11 @@ func (b *replicatedBackend) checkTags(_ context.Context, _ time.Duration, checks
 	}
 }
 
-func (b *replicatedBackend) tagPosition() invalidation.Position {
-	return invalidation.Position{Index: 0, Total: groupCount(b.store.node)}
-}
-
 // partitionBackend reads a shard in a partition.
 type partitionBackend struct {
 	node   *node.Node
 	part   *partition.Partition
-	at     invalidation.Position
+	at     invalidation.Group
 	table  *fsm.Table
 	target command.Target
 	leases *lease.Client
@@ -155,10 +149,6 @@ func (b *partitionBackend) checkTags(ctx context.Context, timeout time.Duration,
 		checks[i].First = version
 		checks[i].Now = now
 	}
-}
-
-func (b *partitionBackend) tagPosition() invalidation.Position {
-	return invalidation.Position{Index: 1 + b.at.Index, Total: 1 + b.at.Total}
 }
 
 // lookupOptions returns the options for reading a map from the nodes that hold its entries.

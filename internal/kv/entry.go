@@ -28,10 +28,12 @@ func (k Key) clone() Key {
 }
 
 // ShardIndex returns the index of the key's shard among n.
-func (k Key) ShardIndex(n int) int { return shardIndex(k.route, n) }
+func (k Key) ShardIndex(n int) int { return shardIndex(k.routeHash(), n) }
 
-func shardIndex(route string, n int) int {
-	i, _ := bits.Mul64(xxhash.Sum64String(route), uint64(n))
+func (k Key) routeHash() uint64 { return xxhash.Sum64String(k.route) }
+
+func shardIndex(routeHash uint64, n int) int {
+	i, _ := bits.Mul64(routeHash, uint64(n))
 	return int(i)
 }
 

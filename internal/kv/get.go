@@ -34,7 +34,7 @@ type reader struct {
 
 func newReader(m *Map) reader {
 	r := reader{m: m, node: m.Store.node, hits: &m.Counters.Hits, pending: &m.Shared.pending,
-		pendingTags: &m.Store.tags.pending, kind: m.Target.Type, format: m.Target.Format,
+		pendingTags: m.Store.invalidations.Tags(), kind: m.Target.Type, format: m.Target.Format,
 		renewThreshold: m.renewer.threshold, bounded: m.guarantee.Bounded,
 		sharesValues: !m.Schema.CopyOnRead && m.Schema.Plan.Encoding() != value.Raw,
 		mayBeBytes:   reflect.TypeFor[[]byte]().AssignableTo(m.Schema.ValueType)}

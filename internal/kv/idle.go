@@ -185,7 +185,7 @@ func (all *renewals) queue(r *renewer, s *Shard) *renewalQueue {
 	if q := all.queues[id]; q != nil {
 		return q
 	}
-	q := &renewalQueue{renewer: r, shard: s, limit: maxRenewalBytes / s.at.Total, lastProgress: time.Now()}
+	q := &renewalQueue{renewer: r, shard: s, limit: maxRenewalBytes / max(s.at.Total, 1), lastProgress: time.Now()}
 	if !s.Store.Go(func() { all.run(id, q) }) {
 		return nil
 	}

@@ -3,108 +3,103 @@ package kv
 import (
 	"cmp"
 	"context"
-	"errors"
-	"slices"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
-	"github.com/inelpandzic/imdgo/internal/node"
-	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
-// This file connects the invalidation of keys to package invalidation. tags.go does the same for tags.
+// This file adds invalidations to the node's queue. Each tells the Observer only afterwards, so that a load that starts
+// later sees the invalidation as pending.
 
-// keyRemover is the [invalidation.Remover] for the keys of one map.
-type keyRemover struct {
-	router     router
-	target     command.Target
-	replicated bool
-	pending    *invalidation.Set
-}
-
-// split performs the checks of Delete that need no leader, and groups the keys by shard.
-func (r *keyRemover) split(keys []Key) ([][]invalidation.Key, error) {
-	if err := cmp.Or(CheckCount(len(keys)), r.router.checkType()); err != nil {
-		return nil, err
+// Invalidate makes reads on this node miss keys immediately, and queues their removal from the cluster. The
+// removal is retried, so it may be applied more than once.
+func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
+	const op = "invalidating entries"
+	defer errs.Catch(m.Store.Fail, &err)
+	if err := cmp.Or(m.Store.Err(), m.checkRemoval(keys)); err != nil {
+		return m.Wrap(op, err)
 	}
-	shards := r.router.current()
-	batches := make([][]invalidation.Key, max(r.router.count(), 1))
-	sizes := make([]int, len(batches))
-	for _, key := range keys {
-		if err := key.Check(); err != nil {
-			return nil, err
-		}
-		i := key.ShardIndex(len(batches))
-		batches[i] = append(batches[i], invalidation.Key{Encoded: key.Encoded, Route: key.route})
-		sizes[i] += keySize(key.Encoded)
-		if len(shards) == len(batches) && sizes[i] > shards[i].Group.MaxOperation() {
-			return nil, shards[i].tooLargeError(sizes[i])
-		}
+	routed := make([]invalidation.Key, len(keys))
+	for i, key := range keys {
+		routed[i] = invalidation.Key{Encoded: key.Encoded, Route: key.routeHash()}
 	}
-	return batches, nil
-}
-
-func (r *keyRemover) Set() *invalidation.Set                 { return r.pending }
-func (r *keyRemover) Outage(at invalidation.Position) uint64 { return r.router.outage(at) }
-func (r *keyRemover) LogField() (key, value string)          { return "map", r.target.Name }
-
-func (r *keyRemover) SharesQueue(other invalidation.Remover) bool {
-	o, ok := other.(*keyRemover)
-	return ok && o.target.Type == r.target.Type && o.replicated == r.replicated
-}
-
-// Remove implements [invalidation.Remover]. Failures do not count as failed writes, because no caller sees
-// them.
-func (r *keyRemover) Remove(ctx context.Context, at invalidation.Position,
-	keys []invalidation.Key) (removed []string, err error) {
-	shards, err := r.router.open(ctx)
+	ticket, err := m.Store.invalidations.AddKeys(m.identity(), routed)
 	if err != nil {
-		return nil, err
+		return m.Wrap(op, err)
 	}
-	batches := make([][]string, len(shards))
+	m.forget(keys...)
+	_, err = awaitInvalidation(ctx, ticket)
+	return m.Wrap(op, err)
+}
+
+// InvalidateAll is like [Map.Invalidate], for all keys.
+func (m *Map) InvalidateAll(ctx context.Context) (err error) {
+	const op = "invalidating all entries"
+	defer errs.Catch(m.Store.Fail, &err)
+	if err := cmp.Or(m.Store.Err(), m.checkRemoval(nil)); err != nil {
+		return m.Wrap(op, err)
+	}
+	ticket, err := m.Store.invalidations.AddAll(m.identity())
+	if err != nil {
+		return m.Wrap(op, err)
+	}
+	m.Store.ForgetAll(m.Name)
+	_, err = awaitInvalidation(ctx, ticket)
+	return m.Wrap(op, err)
+}
+
+// InvalidateTags is like [Map.Invalidate], for the entries of all maps that carry any of the tags. It reports whether
+// all groups have applied the removal.
+func (s *Store) InvalidateTags(ctx context.Context, names []string) (applied bool, err error) {
+	const op = "invalidating tags"
+	defer errs.Catch(s.Fail, &err)
+	if err := cmp.Or(s.Err(), checkTagNames(names)); err != nil {
+		return false, errs.Wrap(op, "", err)
+	}
+	hashes := make([]uint64, len(names))
+	for i, name := range names {
+		hashes[i] = command.HashTag(name)
+	}
+	ticket, err := s.invalidations.AddTags(hashes)
+	if err != nil {
+		return false, errs.Wrap(op, "", err)
+	}
+	s.Observer.ForgetTags(command.NewTags(names))
+	applied, err = awaitInvalidation(ctx, ticket)
+	return applied, errs.Wrap(op, "", err)
+}
+
+func awaitInvalidation(ctx context.Context, t *invalidation.Ticket) (applied bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait)
+	defer cancel()
+	return t.Await(ctx)
+}
+
+// identity returns the map as the queue of invalidations knows it.
+func (m *Map) identity() invalidation.Map {
+	return invalidation.Map{Name: m.Name, Type: m.router.metadataShard().Target.Type, Set: &m.Shared.pending}
+}
+
+// checkRemoval performs the checks of Delete that need no leader.
+func (m *Map) checkRemoval(keys []Key) error {
+	if err := cmp.Or(CheckCount(len(keys)), m.router.metadataShard().checkType()); err != nil {
+		return err
+	}
+	shards := m.router.current()
 	sizes := make([]int, len(shards))
 	for _, key := range keys {
-		i := shardIndex(key.Route, len(shards))
-		size := keySize(key.Encoded)
-		if sizes[i] == 0 || sizes[i]+size <= shards[i].Group.MaxOperation() { // keys that do not fit stay queued
-			batches[i] = append(batches[i], key.Encoded)
-			sizes[i] += size
+		if err := key.Check(); err != nil {
+			return err
+		}
+		if shards == nil {
+			continue
+		}
+		i := key.ShardIndex(len(shards))
+		sizes[i] += keySize(key.Encoded)
+		if sizes[i] > shards[i].Group.MaxOperation() {
+			return shards[i].tooLargeError(sizes[i])
 		}
 	}
-	shards = slices.DeleteFunc(slices.Clone(shards), func(s *Shard) bool {
-		return !at.Overlaps(s.at) || (len(keys) > 0 && sizes[s.at.Index] == 0)
-	})
-	results := panics.ForEach(shards, func(_ int, s *Shard) error {
-		kind := command.Delete
-		if len(keys) == 0 {
-			kind = command.Clear
-		}
-		_, err := s.submitDeclared(ctx, sizes[s.at.Index], func(dst []byte, timeout uint64) []byte {
-			if kind == command.Clear {
-				return command.AppendClear(dst, timeout, r.target)
-			}
-			return command.AppendDelete(dst, timeout, r.target, batches[s.at.Index])
-		})
-		if err == nil {
-			s.count(kind, nil)
-		}
-		return err
-	})
-	for i, s := range shards {
-		if results[i] == nil {
-			removed = append(removed, batches[s.at.Index]...)
-		}
-	}
-	return removed, errors.Join(results...)
+	return nil
 }
-
-// pendingMemory is the [invalidation.Memory] of a node.
-type pendingMemory struct{ node *node.Node }
-
-// Limit returns a quarter of the memory that is available for unreplicated data, but at least 1/64 of the memory
-// budget. The floor exists because exceeding the limit is costly: a whole map is cleared.
-func (m pendingMemory) Limit() int64 {
-	return max(m.node.MetadataState().Local.Limit()/4, m.node.MemoryBudget()/64)
-}
-
-func (m pendingMemory) Reserve(bytes int64) { m.node.MetadataState().Local.Reserve(bytes) }

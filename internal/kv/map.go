@@ -30,7 +30,6 @@ type Map struct {
 
 	guarantee node.Guarantee // the default consistency of reads
 	router    router
-	remover   keyRemover
 	renewer   renewer
 	opened    *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
 	local     *Shard        // the only shard of a replicated map; nil if the map is partitioned
@@ -98,7 +97,6 @@ func (m *Map) finishOpen(r router) {
 		logLimiter: &m.Store.LogLimiter,
 	}
 	m.Refresh = RefreshSchedule{m.Store.node, m.RefreshAfter, m.Target.Format}
-	m.remover = keyRemover{router: r, target: m.Target, replicated: m.IsReplicated(), pending: &m.Shared.pending}
 }
 
 // register adds the handle's options and schema version to this process's declaration for the map. kind is the

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -32,6 +33,9 @@ func (m *Map) Route(ctx context.Context, deadline time.Time) ([]*Shard, error) {
 	if err != nil {
 		shards = []*Shard{newReplicatedShard(m.Store, nil, m.Target, nil)}
 		shards[0].Err = err
+		if !m.IsReplicated() {
+			shards[0].at = invalidation.AnyPartition
+		}
 	}
 	return shards, nil
 }
@@ -106,7 +110,7 @@ func (m *Map) probeLocally(ctx context.Context, h *Hit, key string) bool {
 		if m.isEventual() {
 			filter := h.Shard.newTagFilter()
 			e, err := b.lookupLocally(ctx, key)
-			return filter.hides(e.Tags) || h.fill(e, err)
+			return filter.Hides(e.Tags) || h.fill(e, err)
 		}
 	}
 	return false

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
@@ -154,15 +155,15 @@ func unexpired(n *node.Node, e *store.Entry, v *store.Value) *store.Value {
 // one of its tags is pending. shardOf returns the shard of reads[n].
 func (m *Map) readPartitions(ctx context.Context, count int, reads []partition.KeyRead,
 	shardOf func(n int) *Shard) ([]group.Entry, error) {
-	var filters []tagFilter
-	if m.Store.tags.pending.IsActive() {
+	var filters []invalidation.TagFilter
+	if m.Store.invalidations.Tags().IsActive() {
 		for n := range reads {
 			filters = append(filters, shardOf(n).newTagFilter())
 		}
 	}
 	entries, err := m.Store.node.Partitions().Read(ctx, lookupOptions(m.Target, m.guarantee), count, reads)
 	for n := range min(len(filters), len(entries)) {
-		if filters[n].hides(entries[n].Tags) {
+		if filters[n].Hides(entries[n].Tags) {
 			entries[n] = group.Entry{}
 		}
 	}

@@ -24,10 +24,8 @@ type router interface {
 	current() []*Shard
 	// count returns the number of shards, or 0 if it is not known yet.
 	count() int
-	// checkType returns ErrMapMismatch if the local replica shows that the map exists with another type.
-	checkType() error
-	// outage returns [Shard.Outage] for the shard at a position, which need not be open.
-	outage(invalidation.Position) uint64
+	// metadataShard returns the map's shard in the metadata group. That of a partitioned map only reserves its name.
+	metadataShard() *Shard
 	// locate returns the index of the key's shard. It returns ErrNotFound if the shard cannot be derived
 	// from the key, and no shard holds an entry for it.
 	locate(ctx context.Context, key Key, shards int) (int, error)
@@ -39,8 +37,7 @@ type singleShard [1]*Shard
 func (s *singleShard) open(context.Context) ([]*Shard, error)        { return s[:], nil }
 func (s *singleShard) current() []*Shard                             { return s[:] }
 func (s *singleShard) count() int                                    { return 1 }
-func (s *singleShard) checkType() error                              { return s[0].checkType() }
-func (s *singleShard) outage(invalidation.Position) uint64           { return s[0].Outage() }
+func (s *singleShard) metadataShard() *Shard                         { return s[0] }
 func (s *singleShard) locate(context.Context, Key, int) (int, error) { return 0, nil }
 
 // partitionRouter is the router of a partitioned map.
@@ -103,14 +100,14 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	}
 	opened := make([]*Shard, len(parts))
 	for i, part := range parts {
-		opened[i] = r.newShard(part, invalidation.Position{Index: i, Total: len(parts)})
+		opened[i] = r.newShard(part, invalidation.Group{Index: i, Total: len(parts)})
 	}
 	r.shards.Store(&opened)
 	return opened, nil
 }
 
 // newShard returns the map's shard in a partition.
-func (r *partitionRouter) newShard(part *partition.Partition, at invalidation.Position) *Shard {
+func (r *partitionRouter) newShard(part *partition.Partition, at invalidation.Group) *Shard {
 	store := r.metadata.Store
 	name := r.target.Name
 	s := newShard(store, part.Table(name), r.target, r.opened)
@@ -135,16 +132,8 @@ func (r *partitionRouter) current() []*Shard {
 	return nil
 }
 
-func (r *partitionRouter) count() int       { return len(r.metadata.Store.node.Partitions().All()) }
-func (r *partitionRouter) checkType() error { return r.metadata.checkType() }
-
-func (r *partitionRouter) outage(at invalidation.Position) uint64 {
-	n := r.metadata.Store.node
-	if parts := n.Partitions().All(); len(parts) == at.Total {
-		return parts[at.Index].Outage()
-	}
-	return n.Outage()
-}
+func (r *partitionRouter) count() int            { return len(r.metadata.Store.node.Partitions().All()) }
+func (r *partitionRouter) metadataShard() *Shard { return r.metadata }
 
 // isNameReserved reports whether the name is reserved for this map. Dropping the map releases it.
 func (r *partitionRouter) isNameReserved() bool { return r.metadata.Table.Is(r.metadata.Target.Type) }

@@ -33,7 +33,7 @@ type Shard struct {
 	Group    raftGroup
 	Leases   *lease.Client
 	backend  backend
-	at       invalidation.Position
+	at       invalidation.Group
 	preparer *registry.Preparer
 }
 
@@ -54,7 +54,6 @@ func newReplicatedShard(store *Store, table *fsm.Table, target command.Target, o
 	s := newShard(store, table, target, opened)
 	s.Group = store.node
 	s.backend = &replicatedBackend{store, table, target.Type}
-	s.at = invalidation.Position{Index: 0, Total: 1}
 	s.Leases = store.node.Leases.MetadataClient(target.Name)
 	s.preparer = store.registry.NewPreparer(opened, target.Declared, store.node)
 	return s
@@ -164,7 +163,7 @@ func (s *Shard) lookup(ctx context.Context, key string, g node.Guarantee) (e gro
 	}
 	filter := s.newTagFilter()
 	e, err = s.backend.lookup(ctx, key, g)
-	if filter.hides(e.Tags) {
+	if filter.Hides(e.Tags) {
 		return group.Entry{}, err
 	}
 	return e, err
@@ -176,7 +175,7 @@ func (s *Shard) probeReplica(ctx context.Context, b *replicatedBackend, key stri
 	defer errs.Catch(s.Store.Fail, &err)
 	filter := s.newTagFilter()
 	e, err = b.lookup(ctx, key, node.Guarantee{})
-	if filter.hides(e.Tags) {
+	if filter.Hides(e.Tags) {
 		return group.Entry{}, err
 	}
 	return e, err

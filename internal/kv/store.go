@@ -44,8 +44,7 @@ type Store struct {
 	// Start sets the fields below.
 	node          *node.Node
 	registry      *registry.Client
-	invalidations *invalidation.Manager
-	tags          tagRemover
+	invalidations *invalidation.Queue
 	watchers      *watch.Registry
 
 	closed     atomic.Bool
@@ -74,8 +73,9 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 		return nil, errs.Wrap("starting imdgo", "", err)
 	}
 	s.node = n
-	s.invalidations = invalidation.NewManager(invalidation.Config{
+	s.invalidations = invalidation.NewQueue(invalidation.Config{
 		Node:       n,
+		Cluster:    remover{n, &s.Counters},
 		Memory:     pendingMemory{n},
 		Goroutines: &s.goroutines,
 		Closing:    s.closing,
@@ -83,9 +83,6 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 		Log:        s.Log,
 		LogLimiter: &s.LogLimiter,
 	})
-	s.tags.node = n
-	s.tags.pending.AllShards = true
-	s.tags.queues = s.invalidations
 	n.MetadataState().Local.OnShrink(s.invalidations.Shrink)
 	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: n.Readiness.Readable,
 		IsExpired: n.Expired, Fail: s.Fail}
@@ -125,7 +122,7 @@ func (s *Store) Readable() (err error) {
 func (s *Store) PendingInvalidations() (n int, age time.Duration) { return s.invalidations.Pending() }
 
 // FlushInvalidations makes Invalidate fail from now on, and waits until the pending removals are
-// applied; see [invalidation.Manager.Flush].
+// applied; see [invalidation.Queue.Flush].
 func (s *Store) FlushInvalidations(ctx context.Context) error { return s.invalidations.Flush(ctx) }
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.

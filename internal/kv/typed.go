@@ -86,7 +86,7 @@ func (t *Typed[K, V]) Value(key K, v V, opts *WriteOptions) (encoded Value) {
 func (t *Typed[K, V]) applyFuncs(encoded *Value, key K, v V, opts *WriteOptions) {
 	encoded.TTL = t.valueTTL(key, v, opts)
 	if t.tagsFunc != nil {
-		encoded.Tags, encoded.TagsErr = encodeTags(t.tagsFunc(key, v), command.MaxTags)
+		encoded.Tags, encoded.TagsErr = encodeTags(t.tagsFunc(key, v))
 	}
 }
 

@@ -230,7 +230,7 @@ func (q *updateQueue) nextBatch() (batch []*update, deadline time.Time) {
 // attempt runs a batch of changes in order on the current value, and stores the result if the entry has not
 // changed in between. It returns false if it must be retried.
 func (q *updateQueue) attempt(ctx context.Context, batch []*update, guarantee node.Guarantee) bool {
-	base, err := q.shard.lookup(ctx, q.key, guarantee)
+	base, err := q.shard.lookupForUpdate(ctx, q.key, guarantee)
 	if err != nil {
 		return q.finishAll(batch, errs.Wrap(opUpdate, q.shard.Target.Name, err))
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 )
 
 // Set stores v under key.
@@ -273,27 +272,6 @@ func (m *Map) newContent(s *Shard, key string, old content, v Value) (content, e
 		v.Bytes = append([]byte{}, v.Bytes...)
 	}
 	return content{v.Bytes, true, m.Target.Format.WithMarkOf(old.format), cmp.Or(v.TTL, old.ttl), v.Tags}, nil
-}
-
-// Invalidate makes reads on this node miss keys immediately, and queues their removal from the cluster. The
-// removal is retried, so it may be applied more than once.
-func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
-	const op = "invalidating entries"
-	defer errs.Catch(m.Store.Fail, &err)
-	if err := m.Store.Err(); err != nil {
-		return m.Wrap(op, err)
-	}
-	batches, err := m.remover.split(keys)
-	if err != nil {
-		return m.Wrap(op, err)
-	}
-	tickets, err := m.Store.invalidations.Add(&m.remover, batches)
-	if err != nil {
-		return m.Wrap(op, err)
-	}
-	m.forget(keys...) // must follow Add, so that a load that starts later sees the keys as pending
-	_, err = invalidation.AwaitAll(ctx, tickets)
-	return m.Wrap(op, err)
 }
 
 // forget tells the observer that this node is about to write or remove keys.

@@ -22,15 +22,17 @@ import (
 // errNilPointer is not nil, but its methods dereference a nil pointer.
 var errNilPointer error = (*fs.PathError)(nil)
 
-// callWithContext calls each method of v that takes a context, and returns the errors by method name. It runs
-// iterators up to their first element.
-func callWithContext(ctx context.Context, v any) map[string]error {
+// callWithContext calls each method of v that takes a context, apart from Leave and the exceptions, and returns the
+// errors by method name. It runs iterators up to their first element.
+func callWithContext(ctx context.Context, v any, exceptions ...string) map[string]error {
+	exceptions = append(exceptions, "Leave")
 	errs := make(map[string]error)
 	for i := range reflect.TypeOf(v).NumMethod() {
 		name := reflect.TypeOf(v).Method(i).Name
 		method := reflect.ValueOf(v).Method(i)
 		signature := method.Type()
-		if signature.NumIn() == 0 || signature.In(0) != reflect.TypeFor[context.Context]() || name == "Leave" {
+		takesContext := signature.NumIn() > 0 && signature.In(0) == reflect.TypeFor[context.Context]()
+		if !takesContext || slices.Contains(exceptions, name) {
 			continue
 		}
 		args := []reflect.Value{reflect.ValueOf(&ctx).Elem()}
@@ -91,15 +93,18 @@ var mistakeSpecs = []spec{
 	{"a broken context fails only its call", func(t *testing.T, s *fixture) {
 		n := s.Followers()[0]
 		m := openOn[int](t, s, n.Name)
-		ok(t, m.Set(ctx, "k", 1))
 		for _, broken := range []context.Context{nil, (*valuelessContext)(nil), valuelessContext{}} {
+			ok(t, m.Set(ctx, "k", 1))
 			callWithContext(broken, n.Cache)
 			callWithContext(broken, n.Cache.Cluster())
-			errs := callWithContext(broken, m)
+			errs := callWithContext(broken, m, "InvalidateAll")
 			for _, name := range []string{"Set", "Delete", "Clear", "Update", "GetEntry", "GetOrLoad"} {
 				wantErr(t, errs[name], imdgo.ErrInvalid)
 			}
 			wantLatest(t, m, "k", 1)
+			ok(t, m.InvalidateAll(broken)) // takes effect with any context
+			eventually(t, "nothing is pending", func() bool { return pendingCount(n) == 0 })
+			wantResults(t, readLatest(m, "k"), "nothing")
 		}
 		for _, v := range []any{m, n.Cache, n.Cache.Cluster()} {
 			callWithContext(valuelessContext{within(t, time.Second)}, v)

@@ -31,6 +31,7 @@ type mapOf[V any] interface {
 	SetMany(ctx context.Context, values map[string]V, opts ...imdgo.WriteOption) error
 	Delete(ctx context.Context, keys ...string) error
 	Invalidate(ctx context.Context, keys ...string) error
+	InvalidateAll(ctx context.Context) error
 	DeleteIfVersion(ctx context.Context, key string, old imdgo.Version) (bool, error)
 	Expire(ctx context.Context, key string, ttl time.Duration) (bool, error)
 	Persist(ctx context.Context, key string) (bool, error)

@@ -163,7 +163,6 @@ func TestInvalidTagsAreRejected(t *testing.T) {
 		ok(t, m.Set(ctx, "k", 3))
 		wantErr(t, cache.InvalidateTags(ctx, append(tags[3], "")...), imdgo.ErrInvalid)
 		wantErr(t, cache.InvalidateTags(ctx, tags[1]...), imdgo.ErrTooLarge)
-		wantErr(t, cache.InvalidateTags(ctx, manyKeys("", 1025)...), imdgo.ErrTooLarge)
 		wantResults(t, readLatest(m, "k"), "3", result(s.log.count("load_store_failed")), "1")
 		ok(t, cache.InvalidateTags(ctx, manyKeys("", 1024)...))
 		wantResults(t, readLatest(m, "k"), "nothing")
@@ -497,10 +496,10 @@ func TestOverflowRemovesAllTaggedEntries(t *testing.T) {
 		s.WaitReady()
 		n := isolateFollower(s)
 		for i := range 12 {
-			invalidateTags(t, n, manyKeys(fmt.Sprint(i, "-"), 1000)...)
+			invalidateTags(t, n, manyKeys(fmt.Sprint(i, "-"), 10_000)...)
 		}
-		wantResults(t, result(pendingCount(n)), "12000", result(s.log.count("event=invalidations_overflowed tags=all")),
-			"1")
+		wantResults(t, result(pendingCount(n)), "120000",
+			result(s.log.count("event=invalidations_overflowed tags=all")), "1")
 		if !s.partitioned {
 			wantResults(t, readEventual(handleOn(m, n), "unrelated/k"), "nothing",
 				readEventual(handleOn(m, n), "untagged"), "1 <nil>")

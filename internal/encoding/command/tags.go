@@ -2,7 +2,6 @@ package command
 
 import (
 	"encoding/binary"
-	"iter"
 	"slices"
 
 	"github.com/cespare/xxhash/v2"
@@ -43,9 +42,6 @@ func (t Tags) Len() int { return len(t) / TagSize }
 
 // Hash returns the hash of tag i.
 func (t Tags) Hash(i int) uint64 { return binary.BigEndian.Uint64(t[i*TagSize:]) }
-
-// Keys yields each tag in its encoded form.
-func (t Tags) Keys() iter.Seq[[]byte] { return slices.Chunk([]byte(t), TagSize) }
 
 // Valid reports whether an entry can have these tags.
 func (t Tags) Valid() bool {

@@ -1,10 +1,11 @@
 // Package invalidation holds a node's pending invalidations, and retries their removal until it has been applied.
 //
-// A [Set] holds the pending keys of one map, or all pending tags, and hides them from this node's reads. It consists of
-// one [Queue] per shard, whose goroutine sends the keys through a [Remover]. The [Manager] owns all queues of a node:
-// it starts them, limits their memory, and drains them when the node closes.
+// The [Queue] of a node orders all its invalidations: of keys, of whole maps and of tags. It hides the affected
+// entries from this node's reads, and sends the removals to each Raft group of the [Cluster] in that order.
 //
-// The comment of [Queue], in pending.go, says when a key stops being pending.
-//
-// Lock order: Manager.mu, then Set.mu. "Both mutexes" in this package refers to these two.
+//	pending.go    when a key stops being pending, and how removals are sent
+//	batch.go      why the order holds when repeats are merged
+//	overflow.go   what happens when pending invalidations take too much memory
+//	hide.go       what reads must miss
+//	ticket.go     how callers wait
 package invalidation

@@ -6,224 +6,239 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 const (
 	// retryInterval is the delay after a failed attempt.
 	retryInterval = 50 * time.Millisecond
-	// maxRemovalKeys limits the keys of one operation, which are copied on every attempt.
-	maxRemovalKeys = 4096
-	// pendingKeyCost is the memory that a pending key uses in addition to its own length, in bytes.
-	pendingKeyCost = 96
+	// aheadInterval is how long a slow attempt may keep later removals from being sent; see [Queue.sendAhead].
+	aheadInterval = MaxWait / 2
 )
 
-// A Queue holds the pending removals of one shard. It exists while a goroutine sends them.
+// A cursor is the progress of one Raft group through the queue. It stands at the first batch that has a part for the
+// group. While there is one, a goroutine sends the group's parts.
 //
 // A key is pending from the time that it is added until one of the following happens:
-//   - This node has applied its removal, in an attempt that started after the key was last added; see complete.
-//   - The cluster has rejected the removal permanently; see finishAttempt.
-//   - A Clear has replaced the key, because a failing queue took too much memory or an operation was too large, and
-//     this node has applied that Clear. Until then, all keys of the shard are pending; see collapse.
+//   - This node has applied its removal, in an attempt that started after the key was added; see complete. A key that
+//     is invalidated again during an attempt goes into a later batch, so it stays pending. That is necessary because
+//     its source may have changed after the first removal was applied.
+//   - The cluster has rejected the removal, because the map has another type; see reject.
+//   - A removal of the whole map has replaced the key, and this node has applied that. Until then, all keys of the map
+//     are pending in the group; see overflow.go.
 //
-// A key never stops being pending because of a timeout or an outage, or because its caller has given up.
+// A key never stops being pending because of a timeout or an outage, or because its caller has given up. The same
+// holds for a tag, in each group separately.
 //
-// Removals are numbered by round. Each attempt to send them starts a new round, and completes only the
-// removals of earlier rounds. A key that is invalidated again during an attempt therefore stays pending.
-// That is necessary because its value in the data source may have changed after the first removal was
-// applied.
-type Queue struct {
-	manager *Manager
-	remover Remover
-	set     *Set
-	at      Position
+// Every attempt starts at the cursor, and is one operation. So whichever attempts take effect, and however late, no
+// removal is applied before an earlier one of the same group.
+type cursor struct {
+	Group
 
-	keys            map[string]pendingKey
-	bytes           int64     // memory used by keys
-	clearRound      uint64    // the round of the pending Clear; 0 if there is none
-	replacedByClear int       // the number of invalidations that the Clear replaced
-	oldestAt        time.Time // lower bound on when the oldest pending removal was added
-	failing         bool      // after a failed attempt, or in an outage; [Memory.Limit] then limits bytes
-
-	round        uint64      // the round that newly added removals get; starts at 1
-	appliedRound uint64      // all removals up to this round have been applied
-	err          error       // set if the cluster rejected the removals permanently, and they were dropped
-	stopped      bool        // the node stopped, so there will be no more attempts
-	waiters      int         // the number of waiting callers that would report err; if 0, it is logged instead
-	progress     wait.Signal // broadcast after each attempt
+	running  bool        // a goroutine serves the cursor, or has stopped for good
+	stopped  bool        // the node has stopped, so there will be no more attempts
+	retired  bool        // the group is from a previous number of partitions
+	failing  bool        // after a failed attempt, or in an outage; [Memory.Limit] then applies
+	widened  uint64      // how often removals have been replaced with wider ones
+	progress wait.Signal // broadcast when the cursor may have moved
 }
 
-type pendingKey struct {
-	route string
-	round uint64
+// An attempt is one operation, with a group's parts of the first batches.
+type attempt struct {
+	cursor   *cursor
+	batches  []*batch
+	removals []Removal
+	last     uint64 // the sequence number of the last call in it
+	widened  uint64 // the value of cursor.widened at its start
 }
 
-// run sends the queue's removals until none is left, or the node stops.
-func (q *Queue) run() {
+// wake makes sure that the group's parts are being sent. The caller holds mu.
+func (q *Queue) wake(c *cursor) {
+	if !c.running {
+		c.running = true
+		q.cfg.Goroutines.Go(func() { q.run(c) }) // cannot fail before Flush has returned
+	}
+}
+
+// run sends a group's parts until none is left, or the node stops.
+func (q *Queue) run(c *cursor) {
 	timeout := MaxWait
 	for {
-		start := time.Now()
-		round := q.startAttempt()
-		err := q.attempt(round, timeout)
-		more := q.finishAttempt(round, start, err)
-		if !more {
+		a := q.startAttempt(c)
+		if a == nil {
 			return
 		}
-		if err != nil {
-			timeout = min(2*timeout, max(q.manager.cfg.Timeout, MaxWait)) // the cluster may just be slow
-			wait.Sleep(q.manager.cfg.Closing, retryInterval)
+		err := q.send(a, timeout)
+		failed := q.finishAttempt(a, err)
+		if failed {
+			timeout = min(2*timeout, max(q.cfg.Timeout, MaxWait)) // the cluster may just be slow
+			wait.Sleep(q.cfg.Closing, retryInterval)
 		}
 	}
 }
 
-func (q *Queue) startAttempt() (round uint64) {
-	q.set.mu.Lock()
-	defer q.set.mu.Unlock()
-	q.round++
-	return q.round - 1
+// startAttempt returns the next attempt, or nil if the goroutine must exit.
+func (q *Queue) startAttempt(c *cursor) *attempt {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.followPartitions()
+	if q.cfg.Closing.Err() != nil || q.cfg.Node.Failure() != nil {
+		c.stopped = true // the removals stay queued, so that Flush can report them as lost
+		c.progress.Broadcast()
+		return nil
+	}
+	a := q.newAttempt(c, 0)
+	if a == nil {
+		c.running = false
+		c.failing = false
+	}
+	return a
 }
 
-// attempt sends the removals that were added in the given round or earlier. timeout applies to each
-// operation.
-func (q *Queue) attempt(round uint64, timeout time.Duration) error {
-	for {
-		keys, clear := q.next(round)
-		if len(keys) == 0 && !clear {
-			return nil
-		}
-		ctx, cancel := context.WithTimeout(q.manager.cfg.Closing, timeout)
-		removed, err := q.remover.Remove(ctx, q.at, keys)
-		cancel()
-		q.manager.update(q, func() {
-			for _, key := range removed {
-				q.complete(key, round)
-			}
-			if err == nil && clear && q.clearRound <= round {
-				q.setClear(0)
-			}
-			q.failing = q.failing && err != nil
-		})
-		if err != nil {
-			return err
-		}
+// newAttempt returns an attempt with as many parts as fit into one operation, or nil if it would include no call with
+// a sequence number above sent. The caller holds mu, and must release the attempt.
+func (q *Queue) newAttempt(c *cursor, sent uint64) *attempt {
+	if c.retired {
+		return nil
 	}
-}
-
-// next returns the keys for the next operation. If clear is true, the next operation is a Clear instead.
-func (q *Queue) next(round uint64) (keys []Key, clear bool) {
-	q.set.mu.RLock()
-	defer q.set.mu.RUnlock()
-	if q.clearRound != 0 && q.clearRound <= round {
-		return nil, true
-	}
-	for key, k := range q.keys {
-		if k.round > round {
+	a := &attempt{cursor: c, widened: c.widened}
+	var total size
+	for _, b := range q.batches {
+		p := b.parts[c.slot()]
+		if p == nil {
 			continue
 		}
-		keys = append(keys, Key{key, k.route})
-		if len(keys) == maxRemovalKeys {
+		total = total.plus(b.size(p))
+		if len(a.batches) > 0 && total.exceeds(q.batchSize) {
 			break
 		}
+		a.batches = append(a.batches, b)
+		a.removals = b.appendRemovals(a.removals, p)
+		a.last = p.last
 	}
-	return keys, false
+	if a.last <= sent {
+		return nil
+	}
+	for _, b := range a.batches {
+		b.senders++
+	}
+	return a
 }
 
-// finishAttempt records the result of an attempt, and reports whether the queue needs another.
-func (q *Queue) finishAttempt(round uint64, start time.Time, err error) (more bool) {
-	unreported := false
-	q.manager.update(q, func() {
-		switch {
-		case err == nil && q.clearRound == 0:
-			q.appliedRound = round
-			q.oldestAt = start
-		case errors.Is(err, errs.ErrMapMismatch) || errors.Is(err, errs.ErrInvalid):
-			q.err = err
-			unreported = q.waiters == 0
-			q.setClear(0)
-			q.dropKeys()
-		case errors.Is(err, errs.ErrTooLarge): // a member with a smaller memory budget joined
-			q.collapse()
-		case err != nil:
-			q.failing = true
-		}
-		more = q.clearRound != 0 || len(q.keys) > 0
-		if !more {
-			q.appliedRound = q.round
-			q.manager.retire(q)
-		} else if q.manager.isStopped() {
-			q.stopped = true
-			more = false // the removals stay queued, so that Flush can report them as lost
-		}
-		q.progress.Broadcast()
+// release lets the batches of an attempt be merged again. The caller holds mu.
+func (q *Queue) release(a *attempt) {
+	for _, b := range a.batches {
+		b.senders--
+	}
+	q.compact(0)
+	q.enforceMemoryLimit()
+}
+
+func (q *Queue) send(a *attempt, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(q.cfg.Closing, timeout)
+	defer cancel()
+	slow := panics.AfterFunc(q.cfg.Goroutines.Fail, aheadInterval, func() {
+		q.cfg.Goroutines.Go(func() { q.sendAhead(ctx, a.cursor, a.last) })
 	})
-	if errors.Is(err, errs.ErrTooLarge) {
-		q.manager.warnOverflow([]Remover{q.remover})
-	}
-	if unreported {
-		q.manager.logDropped(q.remover, err)
-	}
-	return more
+	defer slow.Stop()
+	return q.cfg.Cluster.Remove(ctx, a.cursor.Group, a.removals)
 }
 
-// The caller of the methods below holds the set's mutex.
-
-func (q *Queue) contains(key string) bool {
-	_, ok := q.keys[key]
-	return ok || q.clearRound != 0
+// sendAhead sends the removals that are added during a slow attempt, until ctx is done. The leader may have applied
+// that attempt long ago: a node that receives a snapshot applies nothing itself, which must not delay its removals on
+// the other nodes. These extra attempts complete nothing, so their outcome does not matter.
+func (q *Queue) sendAhead(ctx context.Context, c *cursor, sent uint64) {
+	for ctx.Err() == nil {
+		interval, cancel := context.WithTimeout(ctx, aheadInterval)
+		var a *attempt
+		q.locked(func() { a = q.newAttempt(c, sent) })
+		if a != nil {
+			sent = a.last
+			_ = q.cfg.Cluster.Remove(interval, c.Group, a.removals)
+			q.locked(func() { q.release(a) })
+		}
+		<-interval.Done()
+		cancel()
+	}
 }
 
-func (q *Queue) add(key Key) {
-	// Fold the key into the pending Clear only while attempts fail. In a healthy queue, a steady stream of
-	// keys would otherwise repeat the Clear forever.
-	if q.clearRound != 0 && q.failing {
-		q.clearRound = q.round
-		q.replacedByClear++
+func (q *Queue) locked(f func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	f()
+}
+
+// finishAttempt records the result of an attempt, and reports whether the next must wait.
+func (q *Queue) finishAttempt(a *attempt, err error) (failed bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	c := a.cursor
+	defer c.progress.Broadcast()
+	defer q.release(a)
+	q.followPartitions() // first, because the metadata group may have stood in for partitions that exist
+	var rejection *Rejection
+	switch {
+	case c.retired:
+	case err == nil:
+		c.failing = false
+		q.complete(a)
+	case errors.As(err, &rejection):
+		q.reject(a, rejection)
+	case errors.Is(err, errs.ErrTooLarge): // a member with a smaller memory budget has joined
+		q.widenAttempt(a)
+		return true
+	default:
+		c.failing = true
+		return true
+	}
+	return false
+}
+
+// complete advances the cursor past an attempt that this node has applied, unless its removals have been widened
+// since it started. The caller holds mu.
+func (q *Queue) complete(a *attempt) {
+	c := a.cursor
+	if c.widened != a.widened {
 		return
 	}
-	if _, ok := q.keys[key.Encoded]; !ok {
-		q.account(key, 1)
-	}
-	key = key.clone()
-	q.keys[key.Encoded] = pendingKey{key.Route, q.round}
-}
-
-func (q *Queue) account(key Key, n int) {
-	size := pendingKeyCost + len(key.Encoded)
-	if key.Route != key.Encoded {
-		size += len(key.Route)
-	}
-	q.bytes += int64(n * size)
-	q.set.bucket(key.Encoded).Add(int32(n))
-}
-
-// complete removes a key, unless it was added again after the given round.
-func (q *Queue) complete(key string, round uint64) {
-	if k, ok := q.keys[key]; ok && k.round <= round {
-		delete(q.keys, key)
-		q.account(Key{key, k.route}, -1)
+	for _, b := range a.batches {
+		q.recordApplied(b, c.slot())
+		b.finish(c.slot())
 	}
 }
 
-// collapse replaces all keys with a Clear.
-func (q *Queue) collapse() {
-	q.setClear(q.round) // must precede dropKeys, or Set.Hides could see neither the key nor the Clear
-	q.replacedByClear += len(q.keys)
-	q.dropKeys()
+// reject drops the removals of one map from an attempt. The error goes to the callers that still wait for them, or
+// else to the log. The caller holds mu.
+func (q *Queue) reject(a *attempt, r *Rejection) {
+	for _, b := range a.batches {
+		if p := b.parts[a.cursor.slot()]; p != nil {
+			p.dropLists(func(m Map) bool { return m == r.Map })
+			b.trim()
+		}
+	}
+	reported := false
+	for t := range q.waiters {
+		if t.m == r.Map && t.sequence <= a.last {
+			t.err = r.Err
+			reported = true
+		}
+	}
+	if !reported && q.cfg.LogLimiter.Allow("invalidate\n"+r.Map.Name) {
+		q.cfg.Log.Error("dropped invalidations because the cluster rejected them",
+			"event", "invalidations_dropped", "map", r.Map.Name, "error", r.Err)
+	}
 }
 
-func (q *Queue) dropKeys() {
-	for key, k := range q.keys {
-		q.account(Key{key, k.route}, -1)
+// hasApplied reports whether the cursor has passed all calls up to a sequence number. The caller holds mu.
+func (q *Queue) hasApplied(c *cursor, sequence uint64) bool {
+	if c.retired {
+		return false
 	}
-	q.keys = make(map[string]pendingKey) // reallocate, because a Go map never shrinks
-}
-
-func (q *Queue) setClear(round uint64) {
-	if q.clearRound == 0 && round != 0 {
-		q.set.clears.Add(1)
-	} else if q.clearRound != 0 && round == 0 {
-		q.set.clears.Add(-1)
-		q.replacedByClear = 0
+	for _, b := range q.batches {
+		if p := b.parts[c.slot()]; p != nil {
+			return p.first > sequence
+		}
 	}
-	q.clearRound = round
+	return true
 }

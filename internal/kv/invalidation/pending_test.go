@@ -2,8 +2,6 @@ package invalidation_test
 
 import (
 	"errors"
-	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -13,14 +11,12 @@ import (
 
 func TestKeyIsPendingUntilItsRemovalIsApplied(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		r.add("a", "b")
-		r.wantHidden("a", "b")
-		op := r.expect("a", "b")
-		r.wantHidden("a", "b")
-		op.apply()
-		r.wantHidden()
-		if r.set.IsActive() {
+		n.add(n.prices, "a", "b")
+		n.wantHidden(metadata, n.prices, "ab")
+		n.wantHidden(metadata, n.pages, "")
+		n.expect(metadata, "prices/a prices/b").apply()
+		n.wantHidden(metadata, n.prices, "")
+		if n.prices.Set.IsActive() {
 			t.Error("the empty set is still active, which slows down every read")
 		}
 	})
@@ -28,125 +24,99 @@ func TestKeyIsPendingUntilItsRemovalIsApplied(t *testing.T) {
 
 func TestKeyThatIsAddedDuringAnAttemptIsRemovedAgain(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		r.add("a", "b")
-		first := r.expect("a", "b")
-		r.add("a", "c")
-		first.apply()
-		r.wantHidden("a", "c")
-		r.expect("a", "c").apply()
-		r.wantHidden()
+		n.add(n.prices, "a", "b")
+		n.add(n.prices, "a", "c")
+		n.expect(metadata, "prices/a prices/b").apply()
+		n.wantHidden(metadata, n.prices, "ac")
+		n.expect(metadata, "prices/a prices/c").apply()
+		n.wantHidden(metadata, n.prices, "")
 	})
 }
 
-func TestFailedAttemptIsRetriedWithTheRemainingKeys(t *testing.T) {
+func TestRetryIncludesTheEarlierRemovals(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		r.add("a", "b")
-		r.expect("a", "b").finish(errs.ErrUnknownOutcome, "a")
-		r.wantHidden("b")
-		r.expect("b").apply()
-		r.wantHidden()
+		n.add(n.prices, "a")
+		n.add(n.pages, "a")
+		n.expect(metadata, "prices/a").finish(errs.ErrUnknownOutcome)
+		n.wantHidden(metadata, n.prices, "a")
+		n.expect(metadata, "prices/a pages/a").apply()
+		n.wantPending(0, 0)
 	})
 }
 
 func TestTimeoutOfAttemptsDoublesUpToTheCachesTimeout(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		r.add("a")
+		n.add(n.prices, "a")
 		for _, want := range []time.Duration{time.Second, 2 * time.Second, 4 * time.Second, timeout, timeout} {
-			deadline, _ := r.expect("a").ctx.Deadline()
+			op := n.expect(metadata, "prices/a")
+			deadline, _ := op.ctx.Deadline()
 			if got := time.Until(deadline); got != want {
 				t.Fatalf("the timeout is %v, want %v", got, want)
 			}
+			<-op.ctx.Done()
 		}
-		r.wantHidden("a")
+		n.wantHidden(metadata, n.prices, "a")
 	})
 }
 
-func TestRejectedKeysAreDropped(t *testing.T) {
-	for _, rejection := range []error{errs.ErrMapMismatch, errs.ErrInvalid} {
-		run(t, func(t *testing.T, n *node) {
-			r := n.newRemover()
-			tickets := r.add("a")
-			r.expect("a").finish(rejection)
-			r.wantHidden()
-			applied, err := invalidation.AwaitAll(t.Context(), tickets)
-			if applied || !errors.Is(err, rejection) {
-				t.Errorf("AwaitAll() = %v, %v; want %v", applied, err, rejection)
+func TestSlowAttemptDoesNotHoldBackLaterRemovals(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.add(n.prices, "a")
+		for range 3 {
+			n.next(metadata).finish(errs.ErrTimeout)
+		}
+		slow := n.expect(metadata, "prices/a")
+		want := "prices/a"
+		for _, key := range []string{"a", "b", "c"} {
+			n.add(n.pages, key)
+			want += " pages/" + key
+			time.Sleep(invalidation.MaxWait / 2)
+			if ops := n.operations(metadata); len(ops) != 2 || ops[0] != slow || ops[1].String() != want {
+				t.Fatalf("in flight are %q, want the slow attempt and %q", ops, want)
 			}
-			if n.hasLogged("invalidations_dropped") {
-				t.Error("the error was logged although a caller received it")
-			}
-		})
-	}
+		}
+		slow.apply()
+		n.wantHidden(metadata, n.prices, "")
+		n.wantHidden(metadata, n.pages, "abc")
+	})
+}
+
+func TestRejectionDropsOnlyTheKeysOfItsMap(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.addTags(1)
+		rejected := n.add(n.prices, "a")
+		n.add(n.pages, "a")
+		n.expect(metadata, "#1").apply()
+		n.expect(metadata, "prices/a pages/a").finish(&invalidation.Rejection{Map: n.prices, Err: errs.ErrMapMismatch})
+		n.wantHidden(metadata, n.prices, "")
+		n.expect(metadata, "pages/a").apply()
+		if applied, err := await(t, rejected); applied || !errors.Is(err, errs.ErrMapMismatch) {
+			t.Errorf("Await() = %v, %v; want ErrMapMismatch", applied, err)
+		}
+		if n.hasLogged("invalidations_dropped") {
+			t.Error("the error was logged although a caller received it")
+		}
+	})
 }
 
 func TestRejectionIsLoggedIfNoCallerIsLeft(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		_, _ = invalidation.AwaitAll(t.Context(), r.add("a")) // times out
-		time.Sleep(time.Millisecond)                          // and so does the first attempt
-		r.expect("a").finish(errs.ErrMapMismatch)
+		n.startOutage(metadata)
+		_, _ = await(t, n.add(n.prices, "a"))
+		n.next(metadata).finish(&invalidation.Rejection{Map: n.prices, Err: errs.ErrMapMismatch})
 		if !n.hasLogged("invalidations_dropped") {
 			t.Error("the keys were dropped silently")
 		}
 	})
 }
 
-func TestClearReplacesKeysThatAreTooLargeToSend(t *testing.T) {
+func TestKeyThatIsAddedDuringTheRemovalOfItsMapOutlivesIt(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		r.add("a")
-		r.expect("a").finish(errs.ErrTooLarge)
-		r.wantHidden("a", "b", "c", "d")
-		r.expect().apply()
-		r.wantHidden()
-	})
-}
-
-func TestKeyThatIsAddedDuringAClearOutlivesIt(t *testing.T) {
-	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		n.Requeue(r, []invalidation.Position{whole}, nil)
-		op := r.expect()
-		r.add("a")
-		op.apply()
-		r.wantHidden("a")
-		r.expect("a").apply()
-	})
-}
-
-func TestFailingQueueRepeatsItsClearForALaterKey(t *testing.T) {
-	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		n.Requeue(r, []invalidation.Position{whole}, nil)
-		r.expect().finish(errs.ErrNoLeader)
-		op := r.expect()
-		r.add("a")
-		op.apply()
-		r.wantHidden("a", "b", "c", "d")
-		r.expect().apply()
-		r.wantHidden()
-	})
-}
-
-func TestManyKeysAreSentInSeveralOperations(t *testing.T) {
-	run(t, func(t *testing.T, n *node) {
-		var keys []string
-		for i := range 5000 {
-			keys = append(keys, fmt.Sprint(i))
-		}
-		r := n.newRemover()
-		r.add(keys...)
-		var sizes []int
-		for r.set.IsActive() {
-			op := r.next()
-			sizes = append(sizes, len(op.keys))
-			op.apply()
-		}
-		if want := []int{4096, 904}; !slices.Equal(sizes, want) {
-			t.Errorf("the operations have %v keys, want %v", sizes, want)
-		}
+		n.addAll(n.prices)
+		n.add(n.prices, "a")
+		n.wantHidden(metadata, n.prices, "abcd")
+		n.expect(metadata, "prices/*").apply()
+		n.wantHidden(metadata, n.prices, "a")
+		n.expect(metadata, "prices/a").apply()
 	})
 }

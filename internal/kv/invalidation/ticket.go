@@ -1,78 +1,72 @@
 package invalidation
 
 import (
-	"cmp"
 	"context"
+	"slices"
 	"time"
 )
 
-// MaxWait is how long a caller waits for its removals to be applied. It is also the timeout of a queue's first
+// MaxWait is how long an invalidation waits for its removals to be applied. It is also the timeout of a group's first
 // attempt.
 const MaxWait = time.Second
 
-// A Ticket lets a caller wait until a queue has applied the caller's removals.
+// A Ticket lets one goroutine wait until some groups have applied all removals up to a certain call.
 type Ticket struct {
-	queue           *Queue
-	round           uint64 // the round of the caller's removals; see [Queue]
-	countedAsWaiter bool   // the holder is counted in the queue's waiters
+	queue    *Queue
+	sequence uint64
+	m        Map   // the map of the call; the zero value for tags
+	err      error // set if the cluster has rejected the call's removals
+
+	cursors           []*cursor
+	partitions        int  // the number of partitions that cursors is for
+	followsPartitions bool // if that number changes, the removals move to other cursors
 }
 
-// AwaitAll waits for at most MaxWait, and reports whether all removals have been applied.
-func AwaitAll(ctx context.Context, tickets []Ticket) (applied bool, err error) {
-	ctx, cancel := context.WithTimeout(ctx, MaxWait)
-	defer cancel()
-	applied = true
-	for _, t := range tickets {
-		ok, ticketErr := t.Await(ctx)
-		applied = applied && ok
-		err = cmp.Or(ticketErr, err)
+// Ticket returns a ticket for all removals that are pending in a group. The caller need not await it.
+func (q *Queue) Ticket(g Group) *Ticket {
+	q.mu.RLock()
+	defer q.mu.RUnlock()
+	return &Ticket{queue: q, sequence: q.sequence, cursors: q.cursorsFor(g), partitions: q.partitions(),
+		followsPartitions: !g.IsMetadata()}
+}
+
+// Await waits until the removals are applied or ctx is done, and reports whether they are. It does not wait for a
+// group that has an outage. It fails only if the cluster has rejected the removals.
+func (t *Ticket) Await(ctx context.Context) (applied bool, err error) {
+	for again := true; again; {
+		for _, c := range t.cursors {
+			if t.queue.cfg.Cluster.Outage(c.Group) == 0 {
+				c.progress.Await(ctx, func() bool { return t.isSettled(c) })
+			}
+		}
+		again, applied, err = t.finish()
 	}
 	return applied, err
 }
 
-// Await waits until the removals are applied or ctx is done. If the shard's group has an outage (it has no
-// reachable leader), Await returns immediately. It fails only if the cluster has rejected the removals.
-func (t Ticket) Await(ctx context.Context) (applied bool, err error) {
-	waiting := t.queue.remover.Outage(t.queue.at) == 0
-	for {
-		progress, applied, err := t.poll(waiting)
-		if progress == nil {
-			return applied, err
-		}
-		select {
-		case <-progress:
-		case <-ctx.Done():
-			waiting = false
-		}
-	}
+// isSettled reports whether it is pointless to wait for c any longer.
+func (t *Ticket) isSettled(c *cursor) bool {
+	q := t.queue
+	q.mu.RLock()
+	defer q.mu.RUnlock()
+	return t.err != nil || c.stopped || c.retired || q.hasApplied(c, t.sequence)
 }
 
-// poll returns the ticket's result. If there is none yet and waiting is true, it returns a channel instead,
-// which is closed after the queue's next attempt.
-func (t Ticket) poll(waiting bool) (progress <-chan struct{}, applied bool, err error) {
+// finish returns the ticket's result. If the partitions have changed, it replaces the cursors instead, and reports that
+// they must be awaited again.
+func (t *Ticket) finish() (again, applied bool, err error) {
 	q := t.queue
-	q.set.mu.Lock()
-	defer q.set.mu.Unlock()
-	applied = q.appliedRound >= t.round
-	hasResult := applied || q.err != nil || q.stopped
-	if waiting && !hasResult {
-		return q.progress.Next(), false, nil
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	isOutdated := t.partitions != q.partitions() || slices.ContainsFunc(t.cursors, (*cursor).isRetired)
+	if t.followsPartitions && isOutdated {
+		t.cursors = q.cursors
+		t.partitions = q.partitions()
+		return true, false, nil
 	}
-	if t.countedAsWaiter {
-		q.waiters--
-	}
-	return nil, applied && q.err == nil, q.err
+	delete(q.waiters, t)
+	isPending := slices.ContainsFunc(t.cursors, func(c *cursor) bool { return !q.hasApplied(c, t.sequence) })
+	return false, !isPending && t.err == nil, t.err
 }
 
-// abandon releases a ticket that no caller will await. If removeAll is set, it also replaces the queue's
-// keys with a Clear. The caller holds Manager.mu.
-func (t Ticket) abandon(removeAll bool) {
-	q := t.queue
-	q.set.mu.Lock()
-	defer q.set.mu.Unlock()
-	q.waiters--
-	if removeAll {
-		q.collapse()
-		q.replacedByClear++
-	}
-}
+func (c *cursor) isRetired() bool { return c.retired }

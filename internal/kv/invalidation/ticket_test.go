@@ -7,53 +7,49 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 )
 
-// wantAwait checks the result of AwaitAll, and how long it takes.
-func wantAwait(t *testing.T, tickets []invalidation.Ticket, wantApplied bool, wantTook time.Duration) {
+// wantAwait checks the result of waiting for a ticket, and how long that takes.
+func wantAwait(t *testing.T, ticket *invalidation.Ticket, wantApplied bool, wantTook time.Duration) {
 	t.Helper()
 	start := time.Now()
-	applied, err := invalidation.AwaitAll(t.Context(), tickets)
+	applied, err := await(t, ticket)
 	if took := time.Since(start); applied != wantApplied || err != nil || took != wantTook {
-		t.Errorf("AwaitAll() = %v, %v after %v; want %v, nil after %v", applied, err, took, wantApplied, wantTook)
+		t.Errorf("Await() = %v, %v after %v; want %v, nil after %v", applied, err, took, wantApplied, wantTook)
 	}
 }
 
 func TestCallerReturnsWhenItsOwnRemovalIsApplied(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		tickets := r.add("a")
-		op := r.expect("a")
-		r.add("b") // is never applied
-		time.AfterFunc(time.Millisecond, op.apply)
-		wantAwait(t, tickets, true, time.Millisecond)
+		ticket := n.add(n.prices, "a")
+		n.add(n.prices, "b") // is never applied
+		op := n.next(metadata)
+		time.AfterFunc(time.Millisecond, func() { op.result <- nil })
+		wantAwait(t, ticket, true, time.Millisecond)
 	})
 }
 
 func TestCallerDoesNotTakeAnEarlierAttemptForItsOwn(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		r.add("a")
-		earlier := r.expect("a")
-		tickets := r.add("a")
-		earlier.apply()
-		wantAwait(t, tickets, false, invalidation.MaxWait)
-		r.wantHidden("a")
+		n.add(n.prices, "a")
+		ticket := n.add(n.prices, "a")
+		n.next(metadata).apply()
+		wantAwait(t, ticket, false, invalidation.MaxWait)
+		n.wantHidden(metadata, n.prices, "a")
 	})
 }
 
 func TestCallerDoesNotWaitDuringAnOutage(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		r.outage.Store(1)
-		wantAwait(t, r.add("a"), false, 0)
-		r.wantHidden("a")
+		n.startOutage(metadata)
+		wantAwait(t, n.add(n.prices, "a"), false, 0)
+		n.wantHidden(metadata, n.prices, "a")
 	})
 }
 
-func TestOthersCanAwaitThePendingRemovalsOfAShard(t *testing.T) {
+func TestOthersCanAwaitThePendingRemovalsOfAGroup(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		r := n.newRemover()
-		r.addToShards(nil, keysOf("a"))
-		wantAwait(t, r.set.Tickets(firstOfTwo), true, 0)
-		wantAwait(t, r.set.Tickets(secondOfTwo), false, invalidation.MaxWait)
+		n.partitions.Store(2)
+		n.add(n.carts, "b")
+		wantAwait(t, n.Ticket(firstOfTwo), true, 0)
+		wantAwait(t, n.Ticket(secondOfTwo), false, invalidation.MaxWait)
 	})
 }

@@ -1,0 +1,107 @@
+package invalidation_test
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
+)
+
+// keyCost is the memory of a pending key of one byte.
+const keyCost = 97
+
+func TestOnlyFailingGroupsReserveMemory(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.add(n.prices, "a", "b")
+		n.wantReserved(0)
+		n.next(metadata).finish(errs.ErrNoLeader)
+		n.wantReserved(2 * keyCost)
+		n.next(metadata).apply()
+		n.wantReserved(0)
+	})
+}
+
+func TestOverflowWidensTheLargestMapInTheFailingGroups(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.limit.Store(2 * keyCost)
+		n.partitions.Store(2)
+		n.startOutage(metadata)
+		n.startOutage(firstOfTwo)
+		n.add(n.carts, "a", "b", "c", "d")
+		n.add(n.prices, "a")
+
+		n.wantHidden(firstOfTwo, n.carts, "abcd")
+		n.wantHidden(secondOfTwo, n.carts, "bd")
+		n.wantHidden(metadata, n.prices, "a")
+		n.wantReserved(keyCost)
+		n.wantPending(5, 0)
+		if !n.hasLogged("invalidations_overflowed") {
+			t.Error("the overflow was not logged")
+		}
+	})
+}
+
+func TestOverflowKeepsTheOrder(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.maxOperation.Store(40) // holds one map
+		n.startOutage(metadata)
+		n.add(n.prices, "a", "b")
+		n.add(n.pages, "a")
+		n.add(n.prices, "c")
+		n.limit.Store(keyCost)
+		n.Shrink()
+		n.wantReserved(keyCost)
+		for _, want := range []string{"prices/a prices/b", "prices/*", "pages/a", "prices/*"} {
+			n.expect(metadata, want).apply()
+		}
+		n.wantPending(0, 0)
+	})
+}
+
+func TestOverflowOfTagsHidesAllTaggedEntries(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.limit.Store(8)
+		n.addTags(1, 2)
+		n.next(metadata).finish(errs.ErrNoLeader)
+		n.wantPending(2, 0)
+		if !n.HidesTags(metadata, tagsOf(3)) || n.HidesTags(metadata, nil) {
+			t.Error("an entry must be hidden if and only if it has a tag")
+		}
+		n.expect(metadata, "#*").apply()
+		n.wantPending(0, 0)
+	})
+}
+
+func TestOperationThatIsTooLargeIsWidened(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.add(n.prices, "a")
+		n.next(metadata).finish(errs.ErrTooLarge)
+		n.wantHidden(metadata, n.prices, "abcd")
+		n.expect(metadata, "prices/*").apply()
+		n.wantHidden(metadata, n.prices, "")
+	})
+}
+
+func TestTagIsStoredOnceForAllPartitions(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		const count = 100_000
+		n.limit.Store(64 << 20 / 64)
+		n.partitions.Store(32)
+		for i := range 32 {
+			n.startOutage(invalidation.Group{Index: i, Total: 32})
+		}
+		random := rand.New(rand.NewPCG(1, 2))
+		tags := make([]uint64, 500)
+		for range count / len(tags) {
+			for i := range tags {
+				tags[i] = random.Uint64()
+			}
+			n.addTags(tags...)
+		}
+		n.wantPending(count, 0)
+		if n.hasLogged("invalidations_overflowed") || n.reserved.Load() < 8*count {
+			t.Errorf("the tags have overflowed, or reserve too little: %d bytes", n.reserved.Load())
+		}
+	})
+}
