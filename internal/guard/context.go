@@ -44,6 +44,12 @@ func IsActive(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
+// Value returns ctx.Value(key), or nil if ctx is nil or that method panics.
+func Value(ctx context.Context, key any) any {
+	defer ignorePanic()
+	return ctx.Value(key)
+}
+
 // A cancelContext is canceled when its channel is closed.
 type cancelContext <-chan struct{}
 
