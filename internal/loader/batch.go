@@ -34,6 +34,23 @@ func (f *fetch) newBatches(calls []*call) (batches []*batch) {
 
 func isEmpty(b *batch) bool { return len(b.calls) == 0 }
 
+// callsIn returns the calls of all batches.
+func callsIn(batches []*batch) (calls []*call) {
+	for _, b := range batches {
+		calls = append(calls, b.calls...)
+	}
+	return calls
+}
+
+// releaseLeases releases the leases of batches that will not load.
+func releaseLeases(batches ...*batch) {
+	for _, b := range batches {
+		if b.lease != nil {
+			b.lease.Release(keysOf(b.calls), nil)
+		}
+	}
+}
+
 // releaseHold releases the leases of a batch whose load has started; see [hold].
 func (b *batch) releaseHold(absent []bool) {
 	if b.hold != nil {

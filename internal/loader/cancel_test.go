@@ -36,8 +36,8 @@ func TestCanceledCallerLeavesWaitForLeaseToOthers(t *testing.T) {
 
 func TestCallerWithoutDeadlineGetsTimeoutOfCache(t *testing.T) {
 	run(t, func(f *fixture) {
-		f.shard.setLease("k", leaseState{heldElsewhere: true, hedgeTaken: true})
 		c := f.get("k")
+		f.wantQuery("k")
 		sleep(cacheTimeout - 1)
 		c.wantWaiting()
 		sleep(1)

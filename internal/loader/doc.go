@@ -1,30 +1,46 @@
 // Package loader implements GetOrLoad and refresh-ahead, on encoded keys and values.
 //
-// As in golang.org/x/sync/singleflight, concurrent callers on this node share one call per key. A lease from
-// the leader extends this deduplication to the whole cluster. All calls that one caller starts are run by a
-// single goroutine, called a fetch, so that GetOrLoadMany can load their keys together.
+// As in golang.org/x/sync/singleflight, concurrent callers on this node share the loads of a key. A lease from the
+// leader extends this to the whole cluster.
+//
+// A request is one call of GetOrLoad or GetOrLoadMany, and has a waiter for each missing key. A call is one attempt to
+// get a key's value, with the function of the waiter that started it, its owner. A fetch is the goroutine that runs
+// the calls that a request starts together, so that GetOrLoadMany loads their keys with one query.
 //
 // # The life of a call
 //
-//	miss ──▶ acquiring ──────────▶ loading ──────────▶ storing ──────────▶ done
-//	          │ ▲   │   granted,      │    the function    stored, discarded,  ▲
-//	          └─┘   │   denied, or    │    has returned    or 100 ms later     │
-//	         busy   │   no response   │                                        │
-//	                └─────────────────┴────────────────────────────────────────┘
-//	                            another node stored a value
+//	──▶ starting ────────────────────┐
+//	                                 ▼
+//	──▶ acquiring ──────────────▶ loading ──────────▶ storing ──────────▶ done
+//	     │ ▲   │   granted,          │    the function    stored, discarded, ▲
+//	     └─┘   │   denied, or        │    has returned    or 100 ms later    │
+//	    busy   │   no response       │                                       │
+//	           └─────────────────────┴───────────────────────────────────────┘
+//	                 another node stored a value, or the call was dropped
 //
-// While it is acquiring, a call waits for at most one load on another node. Halfway to the deadline of
-// any of its callers, it requests a hedge: a second lease, in case that load hangs. While it is loading,
-// it renews its lease. If another node stores a value first, the call returns that value instead. A load
-// keeps running for a while after its callers have given up. Its value is stored only if the key has not
-// changed since the load started, and if replication has capacity to spare.
+// While it is acquiring, a call waits for at most one load on another node. Halfway to the deadline of any of its
+// waiters, it requests a hedge: a second lease, in case that load hangs. A call whose owner has no time for the cluster
+// is starting instead. A load keeps running for a while after its waiters have left. Its value is stored only if
+// neither its key nor its tags have changed since it started, and no later load on this node has returned.
 //
-// A caller that joins a running load confirms with the leader that the key is unchanged. If the call's result
-// does not apply to the caller, for example an error from another caller's batch, the caller retries once,
-// without waiting for other nodes.
+// # When a caller runs its own function
 //
-// A value's tags are known only after the load. The value is stored only if none of them was invalidated in
-// the meantime, and a caller that joined the load retries if one was invalidated before it arrived.
+// A waiter waits for all calls of its key that are recent enough for it, and takes the first result that applies to
+// it. Before it relies on a load that started before it arrived, it confirms with the leader that the key is
+// unchanged. One rule decides when it starts a call of its own; see waiter.dueAt. It does so
+//
+//   - immediately, if it has no call to wait for;
+//   - when it has waited for responses of the cluster for a third of its time;
+//   - at three quarters of its time, unless this node has started a load of the key since it arrived.
+//
+// The rule does not ask whose function the waiter has been waiting for. Two limits can delay the new call. A request's
+// function runs at most once at a time, so a fetch drops the keys that it is granted while that function is busy. And
+// a key has at most two loads that a new waiter could use: a third replaces the second once its owner has left.
+//
+// A request that a load function makes is nested. It takes its times from the callers that wait for that function;
+// see timing.
+//
+// # Values that stay on this node
 //
 // During an outage, when the node has no leader, a call neither requests a lease nor writes to the cluster,
 // and keeps its value in a node-local LRU cache. That cache also holds the value of a key whose entry was

@@ -70,13 +70,6 @@ func (n *fakeNode) CheckUsable(ctx context.Context) error {
 	return errs.WithContext(ctx, errs.ErrTimeout)
 }
 
-func (n *fakeNode) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); ok {
-		return ctx, func() {}
-	}
-	return context.WithTimeout(ctx, cacheTimeout)
-}
-
 func (n *fakeNode) Now() node.Moment                  { return node.Moment{At: time.Now()} }
 func (n *fakeNode) Since(m node.Moment) time.Duration { return time.Since(m.At) }
 func (n *fakeNode) Remaining(int64) time.Duration     { return 0 }

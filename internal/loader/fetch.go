@@ -16,49 +16,123 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
-// A fetch runs, on one goroutine, all calls that one [request] started.
+const (
+	// replaceGrace is how long a load waits for the canceled functions that it replaces to return.
+	replaceGrace = time.Millisecond
+	// pollGrace is how long a fetch continues its long polls after one of them has yielded. The keys that another
+	// node's batch has released in several shards are thus loaded together.
+	pollGrace = 10 * time.Millisecond
+)
+
+// A mode says how much a fetch waits for the cluster before it loads.
+type mode uint8
+
+const (
+	awaitOthers mode = iota // it requests leases, and waits for the nodes that hold them
+	acquireOnce             // it requests leases, and loads even if other nodes hold them
+	skipLeases              // it loads immediately
+)
+
+// A fetch runs, on one goroutine, the calls that one [request] started together, or those of a refresh.
 type fetch struct {
-	request   // its ctx lasts until the fetch is canceled
+	job
+	ctx       context.Context // lasts until the fetch is canceled
 	cancel    context.CancelFunc
+	owner     *request // nil for a refresh
 	calls     []*call
 	isRefresh bool
+	mode      mode
+	timeout   time.Duration // for each response from the cluster; its callers may give up on it sooner
+	retryHash uint64        // of its keys, if its owner retries any; see request.retryHash
 
-	waiting, ready []*batch // waiting for a lease or another node's value; ready for the load function
+	waiting, ready []*batch        // waiting for a lease or another node's value; ready for the load function
+	replaced       []chan struct{} // see returned
+	hedged         bool            // it has requested a hedge
 
 	backgroundBytes atomic.Int64 // its part of Group.backgroundBytes
 
-	// hedgeAt and the fields below are guarded by Group.mu.
-	numWaiters    int
-	loadStart     time.Time          // when the load function was called; zero unless it is running
-	detachedTimer *time.Timer        // cancels a load that has no waiters
-	interrupt     context.CancelFunc // cancels the current lease request, for a waiter with a short deadline
-	polling       bool               // the current lease request is a long poll, and can be repeated
-	nextTimeout   time.Duration      // the timeout of the next lease request; waiters may shorten it
+	// Guarded by Group.mu.
+	callers       map[*request]int      // how many of its calls each request waits for
+	nested        map[*request]struct{} // the waiting requests that its function has made
+	loadStart     time.Time             // when the load function was called; zero unless it is running
+	returned      chan struct{}         // closed when the function returns; nil unless the load has been replaced
+	detachedTimer *time.Timer           // cancels a load that has no waiters
+	responseDue   time.Time             // when the cluster should respond to the current request
+	hedgeAt       time.Time             // when the current poll ends in order to request a hedge
+	interrupt     context.CancelFunc    // cancels the current poll; nil before the first
 }
 
-func (r *request) newFetch() *fetch {
-	f := &fetch{request: *r, nextTimeout: r.timeout}
+func (j *job) newFetch(timeout time.Duration) *fetch {
+	f := &fetch{job: *j, timeout: timeout, callers: make(map[*request]int)}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }
 
-// loadContext returns the context for the load function.
-func (f *fetch) loadContext() context.Context {
-	if f.values == nil {
-		return f.ctx
+// The methods from here to loadContext require Group.mu.
+
+func (f *fetch) isLoading() bool { return !f.loadStart.IsZero() }
+
+// canLoad reports whether f may call its function now. A request's function runs at most once at a time.
+func (f *fetch) canLoad() bool { return f.owner == nil || !f.owner.isLoading }
+
+func (f *fetch) setOwnerLoading(isLoading bool) {
+	if f.owner != nil {
+		f.owner.isLoading = isLoading
+		f.owner.wake()
 	}
-	return valuesContext{f.ctx, context.WithoutCancel(f.values)}
 }
 
-// A valuesContext adds the values of another context.
-type valuesContext struct {
+func (f *fetch) wakeCallers() {
+	for r := range f.callers {
+		r.wake()
+	}
+}
+
+func (f *fetch) addNested(r *request) {
+	if f.nested == nil {
+		f.nested = make(map[*request]struct{})
+	}
+	f.nested[r] = struct{}{}
+}
+
+// cancelLoad cancels f, and wakes the waiters that its loads may have left no room.
+func (f *fetch) cancelLoad() {
+	f.cancel()
+	for _, c := range f.calls {
+		c.keyState.wake()
+	}
+}
+
+// hedgeBy interrupts the current poll if it would otherwise delay the hedge beyond t.
+func (f *fetch) hedgeBy(t time.Time) {
+	isLate := t.Before(f.hedgeAt) && t.Before(f.responseDue)
+	if isLate && f.canLoad() {
+		f.interrupt()
+	}
+}
+
+// A loadContext is the context of a load function. It is canceled with the fetch.
+type loadContext struct {
 	context.Context
-	values context.Context
+	fetch  *fetch
+	values context.Context // may be nil
+}
+
+func (f *fetch) loadContext() context.Context {
+	c := &loadContext{Context: f.ctx, fetch: f}
+	if f.values != nil {
+		c.values = context.WithoutCancel(f.values)
+	}
+	return c
 }
 
 // Value implements [context.Context].
-func (c valuesContext) Value(key any) any {
-	if v := c.Context.Value(key); v != nil { // package context finds a parent's cancellation this way
+func (c *loadContext) Value(key any) any {
+	if key == (outerKey{c.fetch.group}) {
+		return c.fetch
+	}
+	v := c.Context.Value(key) // package context finds a parent's cancellation this way
+	if v != nil || c.values == nil {
 		return v
 	}
 	return c.values.Value(key)
@@ -79,23 +153,24 @@ func (f *fetch) run() {
 		}
 	}()
 	f.waiting = f.newBatches(f.calls)
-	ctx := context.Background()    // each lease request has its own deadline
-	if f.timeout > lease.Timeout { // a joining caller can shorten the timeout only down to lease.Timeout
-		ctx, _ = f.group.startRequest(f.group.store.Closing(), f, false)
-		defer f.interrupt()
-	}
-	f.acquire(func(b *batch) (lease.Response, error) { return f.requestLeases(ctx, b) })
+	f.acquire(func(b *batch) (lease.Response, error) { return f.requestLeases(f.group.store.Closing(), b) })
 	for len(f.ready)+len(f.waiting) > 0 && f.ctx.Err() == nil && f.group.store.Closing().Err() == nil {
 		if len(f.ready) == 0 {
 			f.poll(f.group.store.Closing())
 			continue
 		}
-		loading = f.ready
-		f.ready = nil
-		started := f.load(loading)
-		if !started {
+		f.recordTagsVersion(callsIn(f.ready))
+		dropped, ok := f.group.startLoad(f, f.ready)
+		if !ok {
 			break
 		}
+		releaseLeases(dropped...)
+		loading = slices.DeleteFunc(f.ready, isEmpty)
+		f.ready = nil
+		if len(loading) == 0 {
+			continue
+		}
+		f.load(loading)
 		loaded := loading
 		loading = nil
 		if len(f.ready)+len(f.waiting) == 0 {
@@ -131,21 +206,19 @@ func (f *fetch) abort(batches []*batch, reason error, recovered any) {
 			f.group.finish(f.calls, &r)
 		}
 	}
-	awaited := f.group.finishLoad(f, nil)
+	f.group.finishLoad(f, nil)
 	if r.panic != nil {
 		f.counters.Failed.Add(1)
 		if f.isRefresh {
 			f.refreshFailed(r.panic)
-		} else if !awaited {
+		} else if !f.group.isAwaited(f.calls) {
 			f.group.log.Error("load function panicked after its callers had returned", "event", "load_panicked",
 				"map", f.name, "panic", guard.Error(r.panic))
 		}
 	}
 	for _, b := range batches {
 		b.releaseHold(nil)
-		if b.lease != nil {
-			b.lease.Release(keysOf(b.calls), nil)
-		}
+		releaseLeases(b)
 		f.group.finish(b.calls, &r)
 	}
 }
@@ -169,15 +242,81 @@ func (f *fetch) acquire(send func(*batch) (lease.Response, error)) {
 // poll waits for the loads of other nodes. It is not canceled when the callers leave. Otherwise the leader
 // could grant a lease after this node had sent the request to release it.
 func (f *fetch) poll(ctx context.Context) {
-	ctx, hedgeAt := f.group.startRequest(ctx, f, true)
-	defer f.interrupt()
+	ctx, interrupt := context.WithCancel(ctx)
+	defer interrupt()
+	hedgeAt, isLong := f.startPoll(interrupt)
 	f.acquire(func(b *batch) (lease.Response, error) {
 		r, err := b.lease.Await(ctx, f.timeout, keysOf(b.calls), hedgeAt)
 		if err != nil && ctx.Err() != nil {
-			err = errInterrupted
+			return r, errInterrupted
+		}
+		hasYielded := err != nil || slices.ContainsFunc(r.Statuses, isDecided)
+		if hasYielded && isLong {
+			f.endPoll()
+			panics.AfterFunc(f.group.store.Fail, pollGrace, interrupt)
 		}
 		return r, err
 	})
+}
+
+func isDecided(s lease.Status) bool { return s != lease.Busy }
+
+// startPoll returns when to request a hedge, and whether the leader may hold the request back; see [lease.Load.Await].
+func (f *fetch) startPoll(interrupt context.CancelFunc) (hedgeAt time.Time, isLong bool) {
+	f.group.mu.Lock()
+	defer f.group.mu.Unlock()
+	f.interrupt = interrupt
+	f.hedgeAt = f.hedgeTime()
+	now := time.Now()
+	f.responseDue = now.Add(lease.PollInterval)
+	if f.hedgeAt.After(now) {
+		f.responseDue = earlier(f.responseDue, f.hedgeAt)
+	} else if !f.hedged {
+		f.hedged = true
+		f.responseDue = now
+	}
+	f.wakeCallers()
+	return f.hedgeAt, f.responseDue.After(now)
+}
+
+// hedgeTime returns the earliest time to hedge among the callers that have no load on this node. The caller holds
+// Group.mu.
+func (f *fetch) hedgeTime() time.Time {
+	at := never
+	if !f.canLoad() {
+		return at
+	}
+	seen := make(map[*request]bool)
+	for _, c := range callsIn(f.waiting) {
+		for _, w := range c.keyState.waiters {
+			r := w.request
+			if !seen[r] && !w.hasLoad() && slices.Contains(w.calls, c) {
+				seen[r] = true
+				r.inherit()
+				at = earlier(at, r.hedgeAt)
+			}
+		}
+	}
+	return at
+}
+
+// endPoll records that the fetch no longer waits for another node's load, but for the cluster, if at all.
+func (f *fetch) endPoll() {
+	f.group.mu.Lock()
+	defer f.group.mu.Unlock()
+	f.responseDue = earlier(f.responseDue, time.Now())
+	f.wakeCallers()
+}
+
+// pollDuringLoad polls for the remaining keys while the function runs, so that their callers need not wait for it.
+// The keys that become free are left to those callers.
+func (f *fetch) pollDuringLoad(ctx context.Context) {
+	for len(f.waiting) > 0 && ctx.Err() == nil {
+		f.poll(ctx)
+		releaseLeases(f.ready...)
+		f.group.finish(callsIn(f.ready), &result{err: errDropped})
+		f.ready = nil
+	}
 }
 
 var (
@@ -236,7 +375,7 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 		switch status := r.Statuses[i]; {
 		case f.isRefresh && status != lease.Granted && status != lease.Denied:
 			f.group.finish(calls[i:i+1], &result{err: errNoLease})
-		case status == lease.Busy && f.retryHash == 0 && !isContested:
+		case status == lease.Busy && f.mode == awaitOthers && !isContested:
 			b.calls = append(b.calls, c)
 		case status == lease.Found:
 			found = append(found, c)
@@ -295,34 +434,23 @@ func (f *fetch) finishFromCache(calls []*call, timeout time.Duration, beforeLoad
 	return left
 }
 
-// load calls the load function. It returns false if the fetch was canceled.
-func (f *fetch) load(batches []*batch) bool {
-	var calls []*call
-	for _, b := range batches {
-		calls = append(calls, b.calls...)
-	}
-	f.recordTagsVersion(calls)
-	started := f.group.startLoad(f, calls)
-	if !started {
-		return false
-	}
+// load calls the load function.
+func (f *fetch) load(batches []*batch) {
+	calls := callsIn(batches)
 	for _, b := range batches {
 		if b.lease != nil {
 			b.hold = b.lease.Hold(f.ctx, keysOf(b.calls), minBaseVersion(b.calls),
 				func(r lease.Renewal) { f.onRenewal(b, r) })
 		}
 	}
-	if len(f.waiting) > 0 { // keep polling for the other batches, so that their callers need not wait for this load
+	if len(f.waiting) > 0 {
 		ctx, stop := context.WithCancel(f.group.store.Closing())
 		var poller panics.Group
 		defer poller.CatchAndWait()
 		defer stop()
-		poller.Go(func() {
-			for len(f.waiting) > 0 && ctx.Err() == nil {
-				f.poll(ctx)
-			}
-		})
+		poller.Go(func() { f.pollDuringLoad(ctx) })
 	}
+	f.awaitReplaced()
 	start := time.Now()
 	keys := keysOf(calls)
 	results, err := panics.Call(func() ([]result, error) {
@@ -341,7 +469,25 @@ func (f *fetch) load(batches []*batch) bool {
 		c.loaded.err = err
 	}
 	f.group.finishLoad(f, calls)
-	return true
+}
+
+// awaitReplaced lets the functions that f replaces return first, so that the source sees no more than maxLoads queries
+// of a key. It does not wait long, because they may ignore their contexts.
+func (f *fetch) awaitReplaced() {
+	if len(f.replaced) == 0 {
+		return
+	}
+	replaced := f.replaced
+	f.replaced = nil
+	timer := time.NewTimer(replaceGrace)
+	defer timer.Stop()
+	for _, returned := range replaced {
+		select {
+		case <-returned:
+		case <-timer.C:
+			return
+		}
+	}
 }
 
 // onRenewal handles a lease renewal during a slow load. It advances the version of the calls whose keys are

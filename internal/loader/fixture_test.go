@@ -92,7 +92,7 @@ func (f *fixture) closeAndCheck() {
 	}
 	g := f.group
 	for what, n := range map[string]int{
-		"calls":            len(g.calls),
+		"keys":             len(g.keys),
 		"running loads":    len(g.loading),
 		"detached loads":   g.numDetached,
 		"refreshes":        g.numRefreshes,

@@ -1,7 +1,6 @@
 package loader
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -9,12 +8,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
-	"github.com/inelpandzic/imdgo/internal/lease"
-	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
 )
@@ -41,52 +35,16 @@ type Group struct {
 
 	replicatedStores, partitionedStores window
 
-	mu                        sync.Mutex            // guards the fields below, and parts of call and fetch
-	calls                     map[local.Key][]*call // the calls for each key, oldest first
-	loading                   map[*fetch]struct{}   // the fetches whose load function is running
-	sequence                  uint64                // a logical clock that orders requests and loads
+	sequence atomic.Uint64 // a logical clock that orders requests and loads; it advances under mu
+
+	mu                        sync.Mutex              // guards the fields below, and parts of many other types
+	keys                      map[local.Key]*keyState // the keys that have calls or waiters
+	loading                   map[*fetch]struct{}     // the fetches whose load function is running
 	numDetached, numRefreshes int
 }
 
-type state uint8
-
-const (
-	acquiring state = iota
-	loading
-	storing // the result is set
-	done
-)
-
-// A call is an attempt to get the value of one key.
-type call struct {
-	hit             // the key, its shard, and any entry to replace (due for refresh, or unreadable)
-	fetch           *fetch
-	done            chan struct{}
-	cluster, outage uint64        // the shard's cluster ID and outage number when the call was created
-	baseVersion     atomic.Uint64 // the load reflects all changes up to this version
-	tagsVersion     uint64        // the load reflects all tag invalidations up to this version; set before it starts
-	tracking        fsm.Tracking
-	loaded          result // what the load function returned
-
-	// Guarded by Group.mu.
-	state      state
-	superseded bool        // this node has written or invalidated the key since the call was created
-	sequence   uint64      // Group.sequence when the call last started to read the data source or the cache
-	start      node.Moment // when the load started; zero if it has not
-	result     result
-}
-
-// result is the outcome of a call.
-type result struct {
-	found bool
-	kv.Value
-	original any // what the load function returned, in case Bytes cannot be decoded
-	err      error
-	panic    *panics.Error
-}
-
 func newGroup(env environment) *Group {
-	g := &Group{environment: env, calls: make(map[local.Key][]*call), loading: make(map[*fetch]struct{})}
+	g := &Group{environment: env, keys: make(map[local.Key]*keyState), loading: make(map[*fetch]struct{})}
 	panics.AfterDone(g.store.Fail, g.store.Closing(), func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -97,154 +55,48 @@ func newGroup(env environment) *Group {
 	return g
 }
 
-// join attaches each waiter to the key's call if accept allows it, and starts one fetch for the others.
-func (g *Group) join(r *request, waiters []*waiter, accept func(*waiter) bool) {
+func (g *Group) nextSequence() uint64 { return g.sequence.Add(1) }
+
+// join registers the waiters of r, and attaches them to the calls that can be expected to yield a current value. It
+// returns the loads among those that had started before r arrived.
+func (g *Group) join(r *request, waiters []*waiter) (unconfirmed []joinedLoad) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if r.sequence == 0 {
-		r.sequence = g.nextSequence()
+	if r.outer != nil {
+		r.outer.addNested(r)
 	}
-	var own *fetch
 	for _, w := range waiters {
-		k := r.key(w.Key)
-		outage := w.shard.Outage()
-		if v := r.findLocal(&w.hit, outage); v.Found && v.Unchecked == nil {
-			w.cached = v
-			continue
-		}
-		w.call = g.find(r.loader, k, outage)
-		if w.call == nil || !accept(w) {
-			if own == nil {
-				own = r.newFetch()
+		k := g.stateOf(r.key(w.Key))
+		k.addWaiter(w)
+		for _, c := range k.calls {
+			if !w.mayShare(c) || !c.isCurrent() || !g.isJoinable(c) {
+				continue
 			}
-			w.call = g.newCall(own, w.hit, outage)
-			w.startedCall = true
-		}
-		f := w.call.fetch
-		g.reattach(f)
-		f.numWaiters++
-		f.adoptDeadline(r)
-	}
-	if own == nil {
-		return
-	}
-	started := g.store.Go(own.run)
-	if !started {
-		g.finishLocked(own.calls, &result{err: r.wrap(errs.ErrClosed)})
-	}
-}
-
-// adoptDeadline adapts a fetch to the deadline of a request that joins it. The fetch then requests a hedge
-// (a second lease) early enough for that request, and waits no longer for an unresponsive leader than the
-// request would. The caller holds Group.mu.
-func (f *fetch) adoptDeadline(r *request) {
-	if r.hedgeAt.Before(f.hedgeAt) {
-		f.hedgeAt = r.hedgeAt
-		if f.polling && time.Until(f.hedgeAt) < lease.PollInterval {
-			f.interrupt()
+			g.attach(w, c)
+			if c.state >= loading && !c.startedAfter(r.sequence) {
+				unconfirmed = append(unconfirmed, joinedLoad{w, c})
+			}
 		}
 	}
-	// The timeout has a lower bound. Otherwise a request that is about to expire could make the lease
-	// request time out for all other callers too.
-	if timeout := max(r.timeout, lease.Timeout); timeout < f.nextTimeout {
-		f.nextTimeout = timeout
-		if f.interrupt != nil {
-			panics.AfterFunc(f.group.store.Fail, timeout, f.interrupt)
-		}
-	}
+	return unconfirmed
 }
 
-// find returns the newest call that a caller of l may join, or nil.
-func (g *Group) find(l *loader, k local.Key, outage uint64) *call {
-	for _, c := range slices.Backward(g.calls[k]) {
-		if c.fetch.signature == l.signature && g.isJoinable(c, outage) {
-			return c
-		}
-	}
-	return nil
-}
-
-// isJoinable reports whether c can be expected to yield a current value.
-func (g *Group) isJoinable(c *call, outage uint64) bool {
-	abandoned := c.state == done || (c.state < storing && c.fetch.ctx.Err() != nil)
-	mayHang := c.state == loading && time.Since(c.start.At) >= g.timeout
-	outageEnded := c.outage != 0 && c.outage != outage
-	stale := c.superseded || !c.inSameCluster() || outageEnded
-	mayNotLoad := c.fetch.isRefresh && c.state == acquiring // a refresh that gets no lease loads nothing
-	isUnreliable := abandoned || mayHang || mayNotLoad
-	return !isUnreliable && !stale
-}
-
-func (g *Group) newCall(f *fetch, h hit, outage uint64) *call {
-	c := &call{hit: h, fetch: f, done: make(chan struct{}), cluster: h.shard.DataID(), outage: outage}
-	c.sequence = g.nextSequence()
-	k := f.key(h.Key)
-	g.calls[k] = append(g.calls[k], c)
-	f.calls = append(f.calls, c)
-	return c
-}
-
-func (g *Group) nextSequence() uint64 {
-	g.sequence++
-	return g.sequence
-}
-
-// inSameCluster reports whether versions from the start of the call can be compared with current ones.
-func (c *call) inSameCluster() bool { return c.cluster == 0 || c.cluster == c.shard.DataID() }
-
-// leave detaches waiters from their calls. A load that loses its last caller keeps running until the
-// cache's timeout has elapsed since its start. The cache is thus filled even if the data source is slower
-// than the callers' deadlines.
-func (g *Group) leave(waiters []*waiter) {
+// leave removes the waiters of r from their keys and calls.
+func (g *Group) leave(r *request, waiters []*waiter) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if r.outer != nil {
+		delete(r.outer.nested, r)
+	}
 	for _, w := range waiters {
-		if w.cached.Found {
-			continue
-		}
-		f := w.call.fetch
-		f.numWaiters--
-		switch {
-		case f.numWaiters > 0 || f.isRefresh:
-		case f.loadStart.IsZero() || g.numDetached == maxDetachedLoads:
-			f.cancel()
-		default:
-			g.numDetached++
-			f.detachedTimer = panics.AfterFunc(g.store.Fail, g.timeout-time.Since(f.loadStart), func() {
-				g.mu.Lock()
-				defer g.mu.Unlock()
-				g.reattach(f)
-				if f.numWaiters == 0 {
-					f.cancel()
-				}
-			})
+		g.withdraw(w)
+		if w.call != nil {
+			g.detach(w, w.call)
 		}
 	}
 }
 
-// reattach stops treating f as detached (running without callers), and cancels the timeout that leave set.
-func (g *Group) reattach(f *fetch) {
-	if f.detachedTimer != nil {
-		f.detachedTimer.Stop()
-		f.detachedTimer = nil
-		g.numDetached--
-	}
-}
-
-// startRequest returns the context for a fetch's next lease request, and the time at which the fetch should
-// request a hedge (a second lease).
-func (g *Group) startRequest(ctx context.Context, f *fetch, polling bool) (_ context.Context, hedgeAt time.Time) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	f.polling = polling
-	f.timeout = f.nextTimeout
-	ctx, f.interrupt = context.WithCancel(ctx)
-	if !f.loadStart.IsZero() { // a fetch runs one load at a time, so it cannot hedge
-		return ctx, time.Now().Add(time.Hour)
-	}
-	return ctx, f.hedgeAt
-}
-
+// startLookup records that calls are about to read the cache.
 func (g *Group) startLookup(calls []*call) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -253,42 +105,94 @@ func (g *Group) startLookup(calls []*call) {
 	}
 }
 
-// startLoad moves calls to loading. It returns false if the fetch was canceled.
-func (g *Group) startLoad(f *fetch, calls []*call) bool {
+// startLoad moves the calls of batches to loading, and cancels the loads that they replace. It drops the calls that
+// should not load after all, and moves them to new batches. It reports false if the fetch was canceled.
+func (g *Group) startLoad(f *fetch, batches []*batch) (dropped []*batch, ok bool) {
 	now := g.host.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if f.ctx.Err() != nil || g.store.Closing().Err() != nil {
-		return false
+		return nil, false
 	}
-	f.loadStart = now.At
-	g.loading[f] = struct{}{}
-	for _, c := range calls {
+	var started []*call
+	for _, b := range batches {
+		var kept, redundant []*call
+		for _, c := range b.calls {
+			if f.canLoad() && !c.isRedundant() {
+				kept = append(kept, c)
+			} else {
+				redundant = append(redundant, c)
+			}
+		}
+		b.calls = kept
+		started = append(started, kept...)
+		if len(redundant) > 0 {
+			g.dropLocked(redundant)
+			dropped = append(dropped, &batch{shard: b.shard, lease: b.lease, calls: redundant})
+		}
+	}
+	if len(started) == 0 {
+		return dropped, true
+	}
+	var replaced []*call
+	for _, c := range started {
 		c.state = loading
 		c.sequence = g.nextSequence()
 		c.start = now
+		g.offer(c)
+		replaced = append(replaced, c.keyState.replacedBy(c)...)
 	}
-	return true
+	g.replace(replaced, f)
+	f.loadStart = now.At
+	g.loading[f] = struct{}{}
+	f.setOwnerLoading(true)
+	f.wakeCallers()
+	return dropped, true
 }
 
-// finishLoad moves calls to storing, unless they have finished with another node's value. It reports
-// whether any caller is waiting.
-func (g *Group) finishLoad(f *fetch, calls []*call) (awaited bool) {
+// finishLoad moves calls to storing, unless they have finished with another node's value, or been dropped.
+func (g *Group) finishLoad(f *fetch, calls []*call) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.reattach(f)
-	delete(g.loading, f)
-	f.loadStart = time.Time{}
-	if f.numWaiters == 0 && !f.isRefresh {
+	if f.isLoading() {
+		delete(g.loading, f)
+		f.loadStart = time.Time{}
+		f.setOwnerLoading(false)
+	}
+	if f.returned != nil {
+		close(f.returned)
+		f.returned = nil
+	}
+	if len(f.callers) == 0 && !f.isRefresh {
 		f.cancel() // no caller needs the remaining keys
 	}
 	for _, c := range calls {
 		if c.state < storing {
 			c.state = storing
 			c.result = c.loaded
+			c.keyState.wake()
+			if c.loaded.err == nil {
+				c.supersedeOlder()
+			}
+		}
+		if c.discarded && c.loaded.found && c.loaded.err == nil {
+			f.counters.Discarded.Add(1)
+		}
+		if c.discarded {
+			c.loaded = result{err: errDropped}
 		}
 	}
-	return f.numWaiters > 0
+}
+
+// isAwaited reports whether a failure of calls would certainly reach a caller.
+func (g *Group) isAwaited(calls []*call) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return slices.ContainsFunc(calls, func(c *call) bool {
+		hasNoAlternative := !c.ownerHasLeft() || len(c.keyState.calls) == 1
+		return c.state < storing && c.numWaiters > 0 && hasNoAlternative
+	})
 }
 
 // finish wakes the callers of calls that are not done yet. If r is not nil, it replaces their results.
@@ -298,6 +202,8 @@ func (g *Group) finish(calls []*call, r *result) {
 	g.finishLocked(calls, r)
 }
 
+// The methods from here to Forget require mu.
+
 func (g *Group) finishLocked(calls []*call, r *result) {
 	for _, c := range calls {
 		if c.state == done {
@@ -305,6 +211,9 @@ func (g *Group) finishLocked(calls []*call, r *result) {
 		}
 		if r != nil {
 			c.result = *r
+		}
+		if c.state < storing {
+			c.keyState.wake()
 		}
 		c.state = done
 		close(c.done)
@@ -314,23 +223,189 @@ func (g *Group) finishLocked(calls []*call, r *result) {
 	}
 }
 
-func (g *Group) remove(c *call) {
-	k := c.fetch.key(c.Key)
-	g.calls[k] = slices.DeleteFunc(g.calls[k], func(o *call) bool { return o == c })
-	if len(g.calls[k]) == 0 {
-		delete(g.calls, k)
+// dropLocked ends calls that have no result yet. Their waiters turn to other calls, or start their own.
+func (g *Group) dropLocked(calls []*call) {
+	for _, c := range calls {
+		if c.state < storing {
+			c.discarded = true
+			g.finishLocked([]*call{c}, &result{err: errDropped})
+		}
 	}
 }
 
-// wait returns the result of a call. It reports false if ctx is done before there is one.
-func (g *Group) wait(ctx context.Context, c *call) (r result, sequence uint64, ok bool) {
-	select {
-	case <-c.done:
-	case <-ctx.Done():
+// replace drops loads in favor of successor. It cancels their functions, unless those must continue for other keys.
+func (g *Group) replace(loads []*call, successor *fetch) {
+	g.dropLocked(loads)
+	seen := make(map[*fetch]bool)
+	for _, c := range loads {
+		f := c.fetch
+		if seen[f] {
+			continue
+		}
+		seen[f] = true
+		if slices.ContainsFunc(f.calls, (*call).mustContinue) {
+			continue
+		}
+		g.dropLocked(f.calls)
+		f.cancel()
+		if f.isLoading() {
+			f.returned = make(chan struct{})
+			successor.replaced = append(successor.replaced, f.returned)
+		}
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return c.result, c.sequence, c.state >= storing
+}
+
+func (g *Group) stateOf(key local.Key) *keyState {
+	k := g.keys[key]
+	if k == nil {
+		k = &keyState{key: key}
+		g.keys[key] = k
+	}
+	return k
+}
+
+// callsOf returns the calls for a key, oldest first.
+func (g *Group) callsOf(key local.Key) []*call {
+	if k := g.keys[key]; k != nil {
+		return k.calls
+	}
+	return nil
+}
+
+func (g *Group) deleteIfUnused(k *keyState) {
+	if len(k.calls) == 0 && len(k.waiters) == 0 {
+		delete(g.keys, k.key)
+	}
+}
+
+func (g *Group) newCall(f *fetch, h hit, outage uint64) *call {
+	c := &call{hit: h, fetch: f, done: make(chan struct{}), cluster: h.shard.DataID(), outage: outage}
+	c.created = g.nextSequence()
+	c.sequence = c.created
+	c.keyState = g.stateOf(f.key(h.Key))
+	c.keyState.calls = append(c.keyState.calls, c)
+	f.calls = append(f.calls, c)
+	return c
+}
+
+func (g *Group) remove(c *call) {
+	k := c.keyState
+	k.calls = slices.DeleteFunc(k.calls, func(o *call) bool { return o == c })
+	g.deleteIfUnused(k)
+}
+
+// isJoinable reports whether a new caller can expect a result from c.
+func (g *Group) isJoinable(c *call) bool {
+	if c.state >= storing {
+		return c.state == storing && c.result.err == nil
+	}
+	mayHang := c.state == loading && time.Since(c.start.At) >= g.timeout
+	mayNotLoad := c.fetch.isRefresh && c.state == acquiring // a refresh that gets no lease loads nothing
+	return c.fetch.ctx.Err() == nil && !mayHang && !mayNotLoad
+}
+
+// offer attaches the key's waiters to a call that is new, or has just started to load. Those from before a change of
+// the key keep to their loads until they are due; see joinLater.
+func (g *Group) offer(c *call) {
+	for _, w := range c.keyState.waiters {
+		if w == c.owner || (w.mayShare(c) && !w.predates(c)) {
+			g.attach(w, c)
+			w.request.wake()
+		}
+	}
+}
+
+// joinLater attaches w to the loads that have started since it arrived.
+func (g *Group) joinLater(w *waiter) {
+	for _, c := range w.keyState.calls {
+		isLater := c.isRunning() && c.startedAfter(w.request.sequence)
+		if isLater && w.mayShare(c) && g.isJoinable(c) {
+			g.attach(w, c)
+		}
+	}
+}
+
+// attach makes w wait for c, unless it does so already.
+func (g *Group) attach(w *waiter, c *call) {
+	if slices.Contains(w.calls, c) {
+		return
+	}
+	w.calls = append(w.calls, c)
+	c.numWaiters++
+	f := c.fetch
+	g.reattach(f)
+	f.callers[w.request]++
+	if f.callers[w.request] == 1 {
+		f.hurryNested(w.request.schedule)
+	}
+}
+
+// detach undoes attach, if w is attached to c.
+func (g *Group) detach(w *waiter, c *call) {
+	i := slices.Index(w.calls, c)
+	if i < 0 {
+		return
+	}
+	w.calls = slices.Delete(w.calls, i, i+1)
+	c.numWaiters--
+	f := c.fetch
+	f.callers[w.request]--
+	if f.callers[w.request] == 0 {
+		delete(f.callers, w.request)
+	}
+	if len(f.callers) == 0 && !f.isRefresh {
+		g.abandon(f)
+	}
+}
+
+// withdraw removes w from its key, and from all calls but that of its outcome.
+func (g *Group) withdraw(w *waiter) {
+	if w.hasLeft {
+		return
+	}
+	w.hasLeft = true
+	k := w.keyState
+	k.removeWaiter(w)
+	for i := len(w.calls) - 1; i >= 0; i-- {
+		c := w.calls[i]
+		if c.owner == w && c.isRunning() {
+			k.wake() // the load may now be replaced
+		}
+		if c != w.call {
+			g.detach(w, c)
+		}
+	}
+	g.deleteIfUnused(k)
+}
+
+// abandon handles a fetch that has lost its last caller. A load keeps running until the cache's timeout has elapsed
+// since its start. The cache is thus filled even if the data source is slower than the callers' deadlines.
+func (g *Group) abandon(f *fetch) {
+	switch {
+	case !f.isLoading() || f.ctx.Err() != nil:
+		f.cancel()
+	case g.numDetached == maxDetachedLoads:
+		f.cancelLoad()
+	default:
+		g.numDetached++
+		f.detachedTimer = panics.AfterFunc(g.store.Fail, g.timeout-time.Since(f.loadStart), func() {
+			g.mu.Lock()
+			defer g.mu.Unlock()
+			g.reattach(f)
+			if len(f.callers) == 0 {
+				f.cancelLoad()
+			}
+		})
+	}
+}
+
+// reattach stops treating f as detached (running without callers), and cancels the timeout that abandon set.
+func (g *Group) reattach(f *fetch) {
+	if f.detachedTimer != nil {
+		f.detachedTimer.Stop()
+		f.detachedTimer = nil
+		g.numDetached--
+	}
 }
 
 // Forget prevents later callers from joining the calls in flight for key, and evicts the key's value from
@@ -340,7 +415,7 @@ func (g *Group) Forget(name, key string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.local.Remove(k)
-	for _, c := range g.calls[k] {
+	for _, c := range g.callsOf(k) {
 		c.superseded = true
 	}
 }
@@ -350,9 +425,9 @@ func (g *Group) ForgetAll(name string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.local.Clear(name)
-	for k, calls := range g.calls {
-		for _, c := range calls {
-			c.superseded = c.superseded || k.Map == name
+	for key, k := range g.keys {
+		for _, c := range k.calls {
+			c.superseded = c.superseded || key.Map == name
 		}
 	}
 }

@@ -28,8 +28,6 @@ type store interface {
 	Err() error
 	// CheckUsable is like Err, but also fails if ctx is done.
 	CheckUsable(ctx context.Context) error
-	// WithTimeout applies the cache's timeout to ctx, unless ctx already has a deadline.
-	WithTimeout(ctx context.Context) (context.Context, context.CancelFunc)
 }
 
 // A host is the node that the loader runs on; see [node.Node].

@@ -112,9 +112,9 @@ func TestUnresponsiveLeaderDelaysLoadOnlyBriefly(t *testing.T) {
 		timeout, delay time.Duration
 	}{
 		{"replicated", func(*settings) {}, time.Minute, lease.Timeout},
-		{"replicated, short deadline", func(*settings) {}, 40 * time.Millisecond, 10 * time.Millisecond},
+		{"replicated, short deadline", func(*settings) {}, 30 * time.Millisecond, 10 * time.Millisecond},
 		{"partitioned", partitioned, time.Minute, partitionTimeout},
-		{"partitioned, short deadline", partitioned, 40 * time.Millisecond, 20 * time.Millisecond},
+		{"partitioned, short deadline", partitioned, 30 * time.Millisecond, 10 * time.Millisecond},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			run(t, func(f *fixture) {

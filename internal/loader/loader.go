@@ -4,11 +4,8 @@ import (
 	"context"
 	"errors"
 	"math"
-	"slices"
 	"strings"
 	"time"
-
-	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
@@ -18,7 +15,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/node"
-	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
 // partitionTimeout is the maximum time that a lookup in a partitioned map waits for a response. It is long
@@ -63,17 +59,6 @@ func (s *settings) maxResponseTimeout() time.Duration {
 	return partitionTimeout
 }
 
-// responseTimeout returns how long GetOrLoad waits for a response from the cluster. left is the time until
-// the caller's deadline, most of which is reserved for the load function.
-func (s *settings) responseTimeout(left time.Duration) time.Duration {
-	if s.isLocal() {
-		return min(lease.Timeout, left/4)
-	}
-	// A timeout turns a hit into a load, so even a caller with a short deadline spends up to half of it
-	// here.
-	return min(s.maxResponseTimeout(), max(left/4, min(left/2, lease.Timeout)))
-}
-
 // loader loads the missing values of one map.
 type loader struct {
 	settings
@@ -110,8 +95,8 @@ type source interface {
 	isNil() bool
 }
 
-// A request is one call of GetOrLoad or GetOrLoadMany, or one refresh.
-type request struct {
+// A job describes how to load and store values.
+type job struct {
 	*loader
 	source source
 	opts   kv.WriteOptions
@@ -121,25 +106,20 @@ type request struct {
 	// a refresh starts when its caller returns, and a server may then reuse the context for another request. The
 	// first load gets no values either, so that a function that needs them fails on its first use.
 	values context.Context
-
-	ctx        context.Context
-	timeout    time.Duration // how long to wait for each response from the cluster; 0 once the lookup has timed out
-	hedgeAt    time.Time     // when to request a second lease, in case the first load hangs
-	retryHash  uint64        // 0 on the first attempt; on the retry, a nonzero hash of the remaining keys
-	sequence   uint64        // Group.sequence when the request first joined or started a call
-	loadsAlone bool          // the request joins no call, because it needs values of its own that cannot be copied
 }
 
-// A waiter represents one key that a request is waiting for.
-type waiter struct {
-	hit
-	index int // the key's index in the caller's slice
+// A request is one call of GetOrLoad or GetOrLoadMany.
+type request struct {
+	job
+	timing
+	ctx       context.Context
+	sequence  uint64 // Group.sequence when the request arrived
+	allowance allowance
+	woken     chan struct{} // buffered; signals that the calls of one of its keys have changed
 
-	cached      local.Value
-	call        *call  // nil if the value is cached
-	startedCall bool   // this request started the call, instead of joining it
-	loadIsFresh bool   // the call's load started before this request, but is recent enough for it
-	version     uint64 // the version of the key's group when the request joined a running load; otherwise 0
+	// Guarded by Group.mu.
+	isLoading bool   // its function is running
+	retryHash uint64 // of the keys for which another caller's load has failed; 0 if there are none
 }
 
 // getOrLoad looks up keys, and calls onHit with each result. It loads the keys for which onHit returns
@@ -151,12 +131,10 @@ func (l *loader) getOrLoad(callerCtx context.Context, keys []kv.Key, src source,
 		return l.wrap(errs.Invalidf("load function is nil"))
 	}
 	ctx := guard.Context(callerCtx)
-	left := l.group.timeout
-	if deadline, ok := ctx.Deadline(); ok {
-		left = time.Until(deadline)
-	}
-	r := request{loader: l, source: src, opts: opts, ctx: ctx, timeout: l.responseTimeout(left),
-		hedgeAt: time.Now().Add(left / 2)}
+	now := time.Now()
+	r := request{job: job{loader: l, source: src, opts: opts}, ctx: ctx, sequence: l.group.sequence.Load()}
+	r.timing = l.group.newTiming(ctx, callerCtx, now)
+	r.allowance = allowance{left: r.deadline.Sub(now) / 3, perResponse: l.maxResponseTimeout()}
 	if l.refreshAfter == 0 {
 		r.values = callerCtx
 	}
@@ -164,19 +142,10 @@ func (l *loader) getOrLoad(callerCtx context.Context, keys []kv.Key, src source,
 	if err != nil || len(missing) == 0 {
 		return l.wrap(err)
 	}
-	var cancel context.CancelFunc
-	r.ctx, cancel = l.group.store.WithTimeout(ctx)
-	defer cancel()
 	l.table.Observe()
-	missing, err = r.await(missing, onLoaded)
-	if len(missing) > 0 {
-		for _, w := range missing {
-			r.retryHash += xxhash.Sum64String(w.Key) | 1
-		}
+	r.woken = make(chan struct{}, 1)
+	for len(missing) > 0 {
 		missing, err = r.await(missing, onLoaded)
-	}
-	if len(missing) > 0 && r.loadsAlone {
-		_, err = r.await(missing, onLoaded)
 	}
 	return err
 }
@@ -185,7 +154,8 @@ func (l *loader) getOrLoad(callerCtx context.Context, keys []kv.Key, src source,
 func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *hit) bool,
 	onLoaded func(int, result)) (_ []*waiter, err error) {
 	defer errs.Catch(r.group.store.Fail, &err)
-	deadline := time.Now().Add(r.timeout)
+	start := time.Now()
+	deadline := start.Add(r.allowance.timeout())
 	hits, err := r.table.Route(r.ctx, deadline, keys)
 	if err != nil {
 		return nil, err
@@ -193,7 +163,7 @@ func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *hit) b
 	if !r.isLocal() {
 		responded := r.table.Probe(r.ctx, deadline, hits)
 		if !responded {
-			r.timeout = 0
+			r.allowance.perResponse = 0
 		}
 	}
 	var waiters []*waiter
@@ -206,7 +176,10 @@ func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *hit) b
 			continue
 		}
 		hits[i] = hit{} // the key will be loaded, so exclude it from the refresh below
-		waiters = append(waiters, &waiter{hit: h, index: i})
+		waiters = append(waiters, &waiter{hit: h, index: i, request: r})
+	}
+	if len(waiters) > 0 {
+		r.allowance.spend(start)
 	}
 	missing := r.lookUpLocally(waiters, onLoaded)
 	r.refresh(r.source, r.opts, hits)
@@ -243,56 +216,40 @@ func (r *request) lookUpLocally(waiters []*waiter, onLoaded func(int, result)) [
 	return missing
 }
 
-// await joins or starts a call for each waiter, and waits for the results. It returns the waiters that must
-// be retried, because the result of their call does not apply to this request.
+// await waits for the outcomes of the waiters, and calls onLoaded with their values. It returns new waiters for the
+// values that turn out not to apply to this request.
 func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []*waiter, err error) {
-	if err := r.join(waiters); err != nil {
+	failed, err := r.wait(waiters)
+	if err != nil {
 		return nil, r.wrap(err)
 	}
-	defer r.group.leave(waiters)
-	var tagged []joinedResult
+	if failed != nil {
+		waiters = []*waiter{failed}
+	}
+	var tagged []*waiter
 	for _, w := range waiters {
-		if w.cached.Found {
-			r.counters.Shared.Add(1)
-			onLoaded(w.index, result{Value: kv.Value{Bytes: w.cached.Bytes}})
-			continue
-		}
-		res, sequence, ok := r.group.wait(r.ctx, w.call)
-		f := w.call.fetch
-		// If the call belongs to another caller's batch, its error may have been caused by a different key.
-		bothSingle := !r.source.isMany() && !f.source.isMany() && !f.isRefresh
-		sharesError := w.startedCall || r.retryHash != 0 || bothSingle
-		// A call that started before this request may have found an entry just before its removal. Not even
-		// Eventual consistency permits that: the caller may be a load function that started after the removal,
-		// and would then derive its value from a stale one.
-		predatesRequest := !w.startedCall && !w.loadIsFresh && sequence < r.sequence
-		mayBeStale := predatesRequest && (!r.isEventual() || res.found)
-		needsOwnError := res.err == nil && !res.found && !r.source.isMany() // GetOrLoad returns its function's error
-		needsCopy := !w.startedCall && (r.copyOnRead || f.copyOnRead)
-		needsOwnLoad := false
-		if ok && needsCopy {
+		res := &w.result
+		isOwn := w.call.owner == w
+		needsCopy := !isOwn && (r.copyOnRead || w.call.fetch.copyOnRead)
+		if needsCopy {
 			res.original = nil // only the request that started the call may get the load function's own value
-			needsOwnLoad = !r.canCopy(&res)
 		}
-		r.loadsAlone = r.loadsAlone || needsOwnLoad
 		switch {
-		case !ok:
-			return nil, r.wrap(errs.WithContext(r.ctx, errs.ErrTimeout))
-		case res.panic != nil && !f.isRefresh:
+		case res.panic != nil:
 			panic(res.panic)
-		case res.err != nil && !sharesError, needsOwnError, mayBeStale, needsOwnLoad:
-			retry = append(retry, &waiter{hit: w.hit, index: w.index})
+		case needsCopy && !r.canCopy(res):
+			retry = append(retry, w.retry(math.MaxUint64))
 			continue
-		case len(res.Tags) > 0 && sequence < r.sequence:
-			tagged = append(tagged, joinedResult{w, res, sequence})
+		case len(res.Tags) > 0 && w.sequence <= r.sequence:
+			tagged = append(tagged, w)
 			continue
 		case res.found:
-			onLoaded(w.index, res)
+			onLoaded(w.index, *res)
 		}
 		if res.err != nil {
 			return nil, res.err
 		}
-		if !w.startedCall || w.call.start.At.IsZero() {
+		if !isOwn || w.call.start.At.IsZero() {
 			r.counters.Shared.Add(1)
 		}
 	}
@@ -306,46 +263,4 @@ func (r *request) canCopy(res *result) bool {
 		return true
 	}
 	return res.Err == nil && r.plan.Validate(res.Bytes) == nil
-}
-
-// join attaches the waiters to calls whose values will be recent enough.
-//
-// Another node may have removed a key after its load started, without this node knowing yet. Before a
-// request uses a running load, it therefore asks the leader whether the key has changed. If the leader does
-// not respond, the request uses the load only if it started within the map's MaxStaleness.
-func (r *request) join(waiters []*waiter) (err error) {
-	defer errs.Catch(r.group.store.Fail, &err)
-	var running []*waiter
-	r.group.join(r, waiters, func(w *waiter) bool {
-		if r.loadsAlone {
-			return false
-		}
-		if r.retryHash != 0 { // requests that retry the same keys share one attempt
-			f := w.call.fetch
-			return f.retryHash == r.retryHash && f.source.isMany() == r.source.isMany() && w.call.sequence > r.sequence
-		}
-		if w.call.state >= loading {
-			running = append(running, w)
-		}
-		return true
-	})
-	if len(running) == 0 {
-		return nil
-	}
-	panics.ForEach(split(running), func(_ int, batch []*waiter) error {
-		changes, confirmed := batch[0].shard.LatestChanges(r.ctx, r.timeout, keysOf(batch), r.isEventual())
-		for i, w := range batch {
-			changed := changes.Changed != nil && changes.Changed[i] > w.call.baseVersion.Load()
-			w.version = changes.Version
-			w.loadIsFresh = !changed && (confirmed || r.group.host.Since(w.call.start) < r.maxStaleness())
-		}
-		return nil
-	})
-	stale := slices.DeleteFunc(running, func(w *waiter) bool { return w.loadIsFresh })
-	r.group.leave(stale)
-	for _, w := range stale {
-		w.version = 0
-	}
-	r.group.join(r, stale, func(w *waiter) bool { return w.call.state == acquiring || w.call.sequence > r.sequence })
-	return nil
 }

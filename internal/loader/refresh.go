@@ -46,8 +46,7 @@ func (l *loader) refresh(src source, opts kv.WriteOptions, hits []hit) {
 		return
 	}
 	l.table.Observe()
-	r := request{loader: l, source: src, opts: opts, ttl: ttl, timeout: refreshTimeout}
-	f := l.group.newRefresh(&r, due)
+	f := l.group.newRefresh(&job{loader: l, source: src, opts: opts, ttl: ttl}, due)
 	if f == nil {
 		return
 	}
@@ -61,15 +60,15 @@ func (l *loader) refresh(src source, opts kv.WriteOptions, hits []hit) {
 
 // newRefresh returns a fetch for the entries in due that have no call in flight. It returns nil if there
 // are none, or if maxRefreshes are already running.
-func (g *Group) newRefresh(r *request, due []hit) (f *fetch) {
+func (g *Group) newRefresh(j *job, due []hit) (f *fetch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, h := range due {
-		if len(g.calls[r.key(h.Key)]) > 0 || (f == nil && g.numRefreshes == maxRefreshes) {
+		if len(g.callsOf(j.key(h.Key))) > 0 || (f == nil && g.numRefreshes == maxRefreshes) {
 			continue
 		}
 		if f == nil {
-			f = r.newFetch()
+			f = j.newFetch(refreshTimeout)
 			f.isRefresh = true
 			g.numRefreshes++
 		}
@@ -85,7 +84,7 @@ func (g *Group) finishRefresh(f *fetch) {
 	g.numRefreshes--
 	for _, c := range f.calls {
 		c.loaded = result{}
-		if f.numWaiters == 0 {
+		if len(f.callers) == 0 {
 			c.result = result{}
 		}
 	}

@@ -45,6 +45,14 @@ func checkTags(ctx context.Context, timeout time.Duration, all []*tagCheck) {
 	})
 }
 
+// checkTags makes checks at the expense of r's allowance.
+func (r *request) checkTags(all []*tagCheck) {
+	if len(all) > 0 {
+		defer r.allowance.spend(time.Now())
+		checkTags(r.ctx, r.allowance.timeout(), all)
+	}
+}
+
 // ForgetTags hides from later callers the values that carry one of the tags and whose load has already
 // started.
 func (g *Group) ForgetTags(tags command.Tags) {
@@ -90,18 +98,10 @@ func (f *fetch) withValidTags(ctx context.Context, calls []*call) []*call {
 	return valid
 }
 
-// joinedResult is a result with tags from a call that started before the request joined it. The result may
-// be used only after its tags have been checked.
-type joinedResult struct {
-	*waiter
-	result   result
-	sequence uint64 // the call's sequence number
-}
-
-// checkJoined calls onLoaded with each result, unless one of its tags was invalidated before the request
-// arrived. It returns the waiters of those results for a retry. An invalidation after the request's arrival
-// is concurrent with the request, so it causes no retry.
-func (r *request) checkJoined(all []joinedResult, onLoaded func(int, result)) (retry []*waiter) {
+// checkJoined calls onLoaded with the results of loads that started before the request arrived, unless one of
+// their tags was invalidated in between. It returns waiters to retry those. An invalidation after the request's
+// arrival is concurrent with the request, so it causes no retry.
+func (r *request) checkJoined(all []*waiter, onLoaded func(int, result)) (retry []*waiter) {
 	if len(all) == 0 {
 		return nil
 	}
@@ -109,18 +109,18 @@ func (r *request) checkJoined(all []joinedResult, onLoaded func(int, result)) (r
 	var needed []*tagCheck
 	for _, j := range all {
 		if j.version != 0 && j.version != j.call.tagsVersion { // equal versions: nothing was invalidated
-			checks[j.waiter] = newTagCheck(j.shard, j.result.Tags, j.call.tagsVersion)
-			needed = append(needed, checks[j.waiter])
+			checks[j] = newTagCheck(j.shard, j.result.Tags, j.call.tagsVersion)
+			needed = append(needed, checks[j])
 		}
 	}
-	checkTags(r.ctx, r.timeout, needed)
+	r.checkTags(needed)
 	for _, j := range all {
-		c := checks[j.waiter]
+		c := checks[j]
 		issued := r.group.local.FirstInvalidation(j.result.Tags, j.sequence)
 		appliedBefore := c != nil && c.First != 0 && c.First <= j.version
 		issuedBefore := issued != 0 && issued <= r.sequence
 		if appliedBefore || issuedBefore {
-			retry = append(retry, &waiter{hit: j.hit, index: j.index})
+			retry = append(retry, j.retry(r.sequence))
 		} else {
 			r.counters.Shared.Add(1)
 			onLoaded(j.index, j.result)
@@ -141,7 +141,7 @@ func (r *request) checkShadows(waiters []*waiter) {
 			checks = append(checks, newTagCheck(w.shard, t.Tags, t.Version.Load()))
 		}
 	}
-	checkTags(r.ctx, r.timeout, checks)
+	r.checkTags(checks)
 	for i, w := range shadows {
 		if checks[i].First == 0 {
 			w.cached.Unchecked.Version.Store(checks[i].Now) // an old version would drop out of the bounded history

@@ -1,0 +1,166 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// hangingSource is a data source whose queries run until they are canceled.
+type hangingSource struct {
+	mu            sync.Mutex
+	running, peak int
+}
+
+func (s *hangingSource) load(ctx context.Context, _ string) (int, error) {
+	s.add(1)
+	defer s.add(-1)
+	<-ctx.Done()
+	return 0, ctx.Err()
+}
+
+func (s *hangingSource) add(n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running += n
+	s.peak = max(s.peak, s.running)
+}
+
+func TestOneHangingQueryFailsOneCall(t *testing.T) {
+	t.Parallel()
+	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+		_, err := m[0].GetOrLoad(ctxWithin(time.Second), "k", new(hangingSource).load)
+		wantErr(t, err, imdgo.ErrTimeout)
+		db := countingSource{latency: 5 * time.Millisecond}
+		for _, m := range m {
+			wantResults(t, result(m.GetOrLoad(ctxWithin(time.Second), "k", db.load)), "1 <nil>")
+		}
+	})
+}
+
+// The first node with a hanging source takes the lease, and the second the hedge.
+func TestHangingSourcesFailNoCallsOnHealthyNodes(t *testing.T) {
+	t.Parallel()
+	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+		db := countingSource{latency: 10 * time.Millisecond}
+		var callers sync.WaitGroup
+		for range 10 {
+			for _, m := range m[:2] {
+				callers.Go(func() { _, _ = m.GetOrLoad(ctxWithin(time.Second), "k", new(hangingSource).load) })
+				time.Sleep(50 * time.Millisecond)
+			}
+			callers.Go(func() {
+				wantResults(t, result(m[2].GetOrLoad(ctxWithin(time.Second), "k", db.load)), "1 <nil>")
+			})
+			time.Sleep(50 * time.Millisecond)
+		}
+		callers.Wait()
+		db.wantQueries(t, 1)
+	})
+}
+
+func TestHangingSourceGetsTwoQueriesPerNode(t *testing.T) {
+	testtier.Standard(t)
+	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+		var sources [3]hangingSource
+		var callers sync.WaitGroup
+		for i := range 3 * 150 { // for 15 s, which is longer than a load without callers lasts
+			timeout := time.Duration(1+i%4) * 300 * time.Millisecond
+			callers.Go(func() { _, _ = m[i%3].GetOrLoad(ctxWithin(timeout), "k", sources[i%3].load) })
+			time.Sleep(time.Second / 30)
+		}
+		callers.Wait()
+		time.Sleep(10 * time.Second)
+		for i := range sources {
+			s := &sources[i]
+			s.mu.Lock()
+			wantResults(t, result(s.peak, s.running), "2 0")
+			s.mu.Unlock()
+		}
+	})
+}
+
+// The source is healthy, and its query takes less than two thirds of the callers' time.
+func TestShortDeadlineWhileTheLeaderIsLost(t *testing.T) {
+	testtier.Standard(t)
+	runOnAllNodes(t, "", func(t *testing.T, s *fixture, m [3]mapOf[int]) {
+		follower := handleOn(m, s.Followers()[0])
+		s.Isolate(s.Leader().Name)
+		defer s.Heal()
+		var callers sync.WaitGroup
+		for i := range 50 {
+			for _, timeout := range []time.Duration{50 * time.Millisecond, 250 * time.Millisecond, 2 * time.Second} {
+				callers.Go(func() {
+					db := countingSource{latency: timeout * 6 / 10}
+					_, err := follower.GetOrLoad(ctxWithin(timeout), fmt.Sprint(i, "/", timeout), db.load)
+					if err != nil {
+						t.Errorf("call %d, with a timeout of %v: %v", i, timeout, err)
+					}
+				})
+			}
+			time.Sleep(50 * time.Millisecond)
+		}
+		callers.Wait()
+	})
+}
+
+// reading returns a load function that returns the value of another key of m.
+func reading(m mapOf[int], key string,
+	load func(context.Context, string) (int, error)) func(context.Context, string) (int, error) {
+	return func(ctx context.Context, _ string) (int, error) { return m.GetOrLoad(ctx, key, load) }
+}
+
+func TestNestedCallTakesTheTimesOfItsOuterCaller(t *testing.T) {
+	t.Parallel()
+	runOnAllNodes(t, "to hedge", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+		go m[2].GetOrLoad(ctxWithin(time.Second), "price", new(hangingSource).load)
+		settle()
+		db := countingSource{latency: 400 * time.Millisecond}
+		page := reading(m[0], "price", db.load)
+		wantResults(t, result(m[0].GetOrLoad(ctxWithin(time.Second), "page", page)), "1 <nil>")
+	})
+	runOnAllNodes(t, "to time out", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+		db := countingSource{latency: 12 * time.Second}
+		page := reading(m[0], "price", db.load)
+		wantResults(t, result(m[0].GetOrLoad(ctxWithin(time.Minute), "page", page)), "1 <nil>")
+	})
+}
+
+func TestKeyThatNobodyIsLoadingGoesToAWaiter(t *testing.T) {
+	t.Parallel()
+	// Another node is loading the root, so the function of the batch receives only the child, and looks the root up.
+	runOnAllNodes(t, "that the batch itself has nested", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+		go m[1].GetOrLoad(ctx, "root", func(context.Context, string) (int, error) {
+			time.Sleep(queryTime)
+			return 0, errors.New("connection reset")
+		})
+		time.Sleep(queryTime / 2)
+		load := func(ctx context.Context, missing []string) (map[string]int, error) {
+			if slices.Contains(missing, "root") {
+				return valuesFor(missing, 1), nil
+			}
+			root, err := m[0].GetOrLoad(ctx, "root", new(countingSource).load)
+			return valuesFor(missing, root), err
+		}
+		wantFasterThan(t, queryTime, func() {
+			values, err := m[0].GetOrLoadMany(ctx, []string{"root", "child"}, load)
+			wantResults(t, result(values, err), "map[child:1 root:1] <nil>")
+		})
+	})
+	runOnAllNodes(t, "while a batch loads other keys", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+		go m[1].GetOrLoad(ctx, "tea", (&countingSource{latency: queryTime}).load)
+		time.Sleep(queryTime / 4)
+		go m[0].GetOrLoadMany(ctx, []string{"tea", "milk"}, (&countingSource{latency: 5 * time.Second}).loadMany)
+		time.Sleep(queryTime / 4)
+		ok(t, m[1].Invalidate(ctx, "tea")) // discards the other node's load
+		time.Sleep(queryTime)
+		wantFasterThan(t, queryTime/2, func() { wantLoad(t, m[0], "tea", new(countingSource).load, 1) })
+	})
+}
