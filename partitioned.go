@@ -176,19 +176,20 @@ func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
 	return partial[K](m.kv, m.kv.Clear(guard.Context(ctx)))
 }
 
-// GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls
-// load, and stores and returns the result. See [Map.GetOrLoad] for the details.
+// GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls load, and stores
+// and returns the result. The rules of [Map.GetOrLoad] apply, with these differences:
 //
-// The timeout for a response from the partition is one second instead of 100 ms, to outlast an
-// election, unless the map is [Linearizable]. It is shorter if ctx has less than four seconds left.
-// After a second without a reachable leader of the key's partition, GetOrLoad no longer waits, and
-// keeps loaded values on this node.
+//   - A partition has one second for each response, to outlast an election, unless the map is [Linearizable]. All
+//     responses still share a third of the call's time.
+//   - Partitions apply invalidations independently, so their order holds only within one. Build the values of a
+//     partitioned map from the source, and build no other cached values from them.
+//   - Outside an outage, a node keeps no value of a partition that it does not hold.
 func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts ...WriteOption) (V, error) {
 	return m.loader.Load(ctx, key, load, writeOptions(opts))
 }
 
-// GetOrLoadMany is like [Map.GetOrLoadMany], with the timeouts of [PartitionedMap.GetOrLoad].
+// GetOrLoadMany is like [Map.GetOrLoadMany], with the differences of [PartitionedMap.GetOrLoad].
 func (m *PartitionedMap[K, V]) GetOrLoadMany(ctx context.Context, keys []K,
 	load func(ctx context.Context, missing []K) (map[K]V, error), opts ...WriteOption) (map[K]V, error) {
 	return m.loader.LoadMany(ctx, keys, load, writeOptions(opts))
