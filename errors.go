@@ -29,8 +29,7 @@ var (
 	// ErrFull is returned when a write needs memory, and [NoEviction] forbids freeing any.
 	ErrFull = errs.ErrFull
 	// ErrMapMismatch is returned when a map exists with another kind or key type, or when a stored
-	// value has another [SchemaVersion], was written without the map's [TagsFunc], or does not fit into the
-	// map's value type.
+	// value has another [SchemaVersion] or does not fit into the map's value type.
 	ErrMapMismatch = errs.ErrMapMismatch
 	// ErrRemoved is returned when the cluster removed this node during a write: it was unreachable
 	// for too long, an operator removed it, or another process uses its address. The node rejoins. The

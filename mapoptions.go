@@ -101,9 +101,9 @@ func (o ttlFunc) applyMap(s *kv.MapOptions) error {
 // TagsFunc returns a [MapOption] that computes the tags of each value that is written or loaded through this
 // map, for example the rows that it was built from. [Cache.InvalidateTags] removes entries by tag.
 //
-// Adding TagsFunc to a map hides its existing entries, sessions included, even under the same [SchemaVersion]: the map
-// treats an entry that was written without TagsFunc like one with another version. Changing the tags that f returns
-// needs a new SchemaVersion, because existing entries keep theirs.
+// Adding TagsFunc to a map hides its existing entries, sessions included, even under the same [SchemaVersion]: for
+// the map, an entry that was written without TagsFunc is absent. Changing the tags that f returns needs a new
+// SchemaVersion, because existing entries keep theirs.
 //
 // An entry carries at most 1,024 distinct tags of 1 to 255 bytes. A write returns [ErrInvalid] for an empty tag, and
 // [ErrTooLarge] beyond those limits. GetOrLoad returns such a value without storing it, and logs the event
@@ -111,8 +111,8 @@ func (o ttlFunc) applyMap(s *kv.MapOptions) error {
 // 45 bytes towards the size of its entry, and 8 bytes towards that of a write.
 //
 // A write replaces the tags of its entry. Update applies f to its new value. Increment tags a new entry with
-// f(key, delta), and otherwise keeps the tags, as Expire, Persist and the renewals of [MaxIdle] do. GetOrLoad replaces
-// a hidden entry of the same version.
+// f(key, delta), and otherwise keeps the tags, as Expire, Persist and the renewals of [MaxIdle] do. Len still counts
+// hidden entries, and Delete, Expire and Persist act on them.
 //
 // A map without TagsFunc reads all entries. Its Update and Increment keep an entry's tags, and keep it visible. Any
 // other value that it or an operator writes, including a refreshed one, is hidden from the maps with TagsFunc.

@@ -230,6 +230,12 @@ func (m *model) applyOp(r request) command.Result {
 	if exists {
 		version = e.version
 	}
+	storedVersion := version
+	writesOneValue := r.kind == command.Set || r.kind == command.SetIfAbsent || r.kind == command.SetIfVersion ||
+		r.kind == command.Increment
+	if writesOneValue && r.target.Format.Ignores(e.format) {
+		exists, version = false, 0
+	}
 	expiry, birth := m.expiryFor(mm, r.ttl), store.BirthAt(m.clock)
 	if encoding := r.target.Format.Encoding(); encoding != 0 {
 		mm.encoding = encoding
@@ -250,7 +256,7 @@ func (m *model) applyOp(r request) command.Result {
 		}
 		return m.increment(r, e.value, exists)
 	case command.SetIfAbsent, command.SetIfVersion:
-		if version != r.old {
+		if r.old != version && r.old != storedVersion {
 			return command.Result{Code: command.ConditionFailed, Version: version}
 		}
 		fallthrough

@@ -96,8 +96,13 @@ func (x *executor) applyOp(op *command.Op) command.Result {
 func (x *executor) set(s *mapState, op *command.Op) command.Result {
 	e := s.find(op.Key)
 	if op.Kind != command.Set && op.Kind != command.Increment {
-		// For a SetIfAbsent, op.OldVersion is 0, which is the version of a missing entry.
-		if version := x.state.liveVersion(e); version != op.OldVersion {
+		// For a SetIfAbsent, op.OldVersion is 0, which is the version of a missing entry. An Update names the
+		// version of the entry that it has read, even if it ignored the value.
+		var version uint64
+		if v := x.valueFor(op, e); v != nil {
+			version = v.Version()
+		}
+		if op.OldVersion != version && op.OldVersion != x.state.liveVersion(e) {
 			return command.Result{Code: command.ConditionFailed, Version: version}
 		}
 	}
@@ -114,7 +119,7 @@ func (x *executor) set(s *mapState, op *command.Op) command.Result {
 	h := store.Header{Version: result.Version, Format: op.Format}
 	h.Expiry = s.expiryFor(op.TTL)
 	h.Birth = store.BirthAt(x.state.clock)
-	if op.TTL.Keep && x.state.liveValue(e) != nil {
+	if op.TTL.Keep && x.valueFor(op, e) != nil {
 		old := e.Value()
 		h.Expiry = old.Expiry()
 		h.Birth = old.Birth()
@@ -123,11 +128,20 @@ func (x *executor) set(s *mapState, op *command.Op) command.Result {
 	return result
 }
 
+// valueFor returns the value of e, or nil if the entry is missing, has expired, or is absent for the sender of op.
+func (x *executor) valueFor(op *command.Op, e *store.Entry) *store.Value {
+	v := x.state.liveValue(e)
+	if v == nil || op.Format.Ignores(v.Format()) {
+		return nil
+	}
+	return v
+}
+
 // increment adds to an integer. The sum is returned in the result's Version field, so a duplicate request
 // receives the original sum.
 func (x *executor) increment(s *mapState, op *command.Op) command.Result {
 	var old []byte
-	if _, v := s.findLive(op.Key); v != nil {
+	if v := x.valueFor(op, s.find(op.Key)); v != nil {
 		switch f := v.Format(); {
 		case !op.Format.CanRead(f):
 			return command.Result{Code: command.SchemaMismatch, Version: uint64(f)}

@@ -93,6 +93,10 @@ func (m *Map) finishRead(ctx context.Context, h *Hit, decodeErr error) error {
 	if !h.Found() {
 		return errs.ErrNotFound
 	}
+	if decodeErr != nil && m.Checker.ignores(h.Format) {
+		h.Entry = group.Entry{}
+		return errs.ErrNotFound
+	}
 	if decodeErr != nil {
 		return m.Checker.unreadableError(decodeErr)
 	}

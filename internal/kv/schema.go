@@ -97,6 +97,15 @@ type SchemaChecker struct {
 // requires. Such values and their entries are called foreign.
 func (c *SchemaChecker) IsForeign(f command.Format) bool { return !c.format.CanRead(f) }
 
+// ignores reports whether a value of format f is absent for the handle, and if so, counts the mismatch.
+func (c *SchemaChecker) ignores(f command.Format) bool {
+	if !c.format.Ignores(f) {
+		return false
+	}
+	c.noteForeign(f)
+	return true
+}
+
 // SchemaInUse reports whether a running process has the map open with this schema version.
 func (c *SchemaChecker) SchemaInUse(version uint32) bool { return c.opened.SchemaInUse(version) }
 

@@ -396,6 +396,9 @@ func (t *Typed[K, V]) Update(ctx context.Context, key K, change func(V, bool) (V
 // change decodes old, calls the caller's function, and encodes the result.
 func (t *Typed[K, V]) change(s *Shard, key K, old content,
 	change func(V, bool) (V, error), opts WriteOptions) (zero V, next content, err error) {
+	if old.found && t.m.Checker.ignores(old.format) {
+		old = content{}
+	}
 	var v V
 	if old.found {
 		v, err = t.decodeFormat(old.format, old.bytes)

@@ -20,11 +20,11 @@ func withTags[V any](tags ...string) imdgo.MapOption {
 
 func addOne(v int, _ bool) (int, error) { return v + 1, nil }
 
-// wantUnmarked checks that err reports an entry that was written without TagsFunc.
-func wantUnmarked(t *testing.T, err error) {
+// wantAbsent checks that GetEntry neither finds key nor reveals its version.
+func wantAbsent[V any](t *testing.T, m mapOf[V], key string, consistency imdgo.ReadOption) {
 	t.Helper()
-	if !errors.Is(err, imdgo.ErrMapMismatch) || !strings.Contains(err.Error(), "without TagsFunc") {
-		t.Errorf("got error %v, want an ErrMapMismatch that names TagsFunc", err)
+	if e, err := m.GetEntry(ctx, key, consistency); !errors.Is(err, imdgo.ErrNotFound) || e.Version != 0 {
+		t.Errorf("got version %d and error %v, want ErrNotFound", e.Version, err)
 	}
 }
 
@@ -38,8 +38,7 @@ func wantHiddenByTagsFunc[V any](t *testing.T, s *fixture, v V, opts ...imdgo.Ma
 		tagged := openOn[V](t, s, node, append(opts, withTags[V]("tea"))...)
 		wantResults(t, result(visible(t, tagged)), "0")
 		for _, consistency := range []imdgo.ReadOption{imdgo.Eventual, imdgo.Linearizable} {
-			_, err := tagged.GetEntry(ctx, "k", consistency)
-			wantUnmarked(t, err)
+			wantAbsent(t, tagged, "k", consistency)
 		}
 	}
 }
@@ -61,8 +60,7 @@ func TestMapsWithAndWithoutTagsFunc(t *testing.T) {
 			ok(t, openOn[int](t, s, "n1").SetMany(ctx, valuesFor(keys, 1)))
 			tagged := openOn[int](t, s, "n4", tea)
 			for _, key := range keys {
-				_, err := tagged.GetEntry(ctx, key, imdgo.Linearizable)
-				wantUnmarked(t, err)
+				wantAbsent(t, tagged, key, imdgo.Linearizable)
 			}
 			ok(t, s.Node("n4").Cache.Leave(ctx))
 			s.Stop("n4")
@@ -85,26 +83,29 @@ func TestMapsWithAndWithoutTagsFunc(t *testing.T) {
 					result(name, visible(t, openOn[int](t, s, "n2", tea)) >= 4), result(name, true))
 			}
 		}},
-		{"Update and Increment reject an unmarked entry", func(t *testing.T, s *fixture) {
+		{"a write replaces an unmarked entry as if it were missing", func(t *testing.T, s *fixture) {
 			plain, tagged := openOn[int](t, s, "n1"), openOn[int](t, s, "n2", tea)
-			ok(t, plain.Set(ctx, "k", 1))
-			_, err := tagged.Update(ctx, "k", addOne)
-			wantUnmarked(t, err)
-			_, err = tagged.Increment(ctx, "k", 1)
-			wantUnmarked(t, err)
-			wantResults(t, readLatest(plain, "k"), "1")
+			for name, write := range map[string]func() error{
+				"SetIfAbsent":  func() error { _, _, err := tagged.SetIfAbsent(ctx, "k", 1); return err },
+				"SetIfVersion": func() error { _, _, err := tagged.SetIfVersion(ctx, "k", 0, 1); return err },
+				"Update":       func() error { _, err := tagged.Update(ctx, "k", addOne); return err },
+				"Increment":    func() error { _, err := tagged.Increment(ctx, "k", 1); return err },
+			} {
+				ok(t, plain.Set(ctx, "k", 7, imdgo.TTL(time.Minute)))
+				ok(t, write())
+				e, err := tagged.GetEntry(ctx, "k", imdgo.Linearizable)
+				wantResults(t, result(name, e.Value, e.ExpiresAt.IsZero(), err), result(name, 1, true, nil))
+			}
 		}},
-		{"other writes act on the key, and a change of the TTL does not mark", func(t *testing.T, s *fixture) {
+		{"a change of the TTL does not mark, and Update deletes an unmarked entry", func(t *testing.T, s *fixture) {
 			plain, tagged := openOn[int](t, s, "n1"), openOn[int](t, s, "n2", tea)
 			ok(t, plain.Set(ctx, "k", 1))
 			found, err := tagged.Expire(ctx, "k", time.Hour)
 			wantApplied(t, "Expire", found, err, true)
 			wantResults(t, result(visible(t, tagged)), "0")
-			version, stored, err := tagged.SetIfAbsent(ctx, "k", 2)
-			wantApplied(t, "SetIfAbsent", stored, err, false)
-			_, stored, err = tagged.SetIfVersion(ctx, "k", version, 2)
-			wantApplied(t, "SetIfVersion", stored, err, true)
-			wantResults(t, readLatest(tagged, "k"), "2")
+			_, err = tagged.Update(ctx, "k", func(int, bool) (int, error) { return 0, imdgo.DeleteEntry })
+			ok(t, err)
+			wantResults(t, readLatest(plain, "k"), "nothing")
 		}},
 		{"without TagsFunc, a change of an entry keeps its mark and its tags", func(t *testing.T, s *fixture) {
 			plain, tagged := openOn[int](t, s, "n1"), openOn[int](t, s, "n2", tea)
@@ -250,8 +251,7 @@ func TestReleaseThatAddsTagsFuncCanInvalidateWhatItReads(t *testing.T) {
 			ok(t, m.Set(ctx, node, 1))
 			time.Sleep(10 * time.Second)
 		}
-		_, err := m.GetEntry(ctx, "session")
-		wantUnmarked(t, err)
+		wantAbsent(t, m, "session", imdgo.Eventual)
 		wantLoad(t, m, "page", loadValue(2), 2)
 		wantResults(t, readLatest(m, "n1"), "1", readLatest(m, "page"), "2")
 		invalidateTags(t, s.Node("n3"), "ada")
@@ -277,8 +277,7 @@ func TestMarksAndTagsSurviveFullRestart(t *testing.T) {
 		}
 		s.WaitReady()
 		m := openOn[int](t, s, "n2", withTags[int]())
-		_, err := m.GetEntry(ctx, "unmarked", imdgo.Linearizable)
-		wantUnmarked(t, err)
+		wantAbsent(t, m, "unmarked", imdgo.Linearizable)
 		wantResults(t, readLatest(m, "many tags"), "1")
 		invalidateTags(t, s.Node("n3"), tags[1023])
 		wantResults(t, readLatest(m, "no tags"), "1", readLatest(m, "many tags"), "nothing")

@@ -60,6 +60,12 @@ func (f Format) SharesSchema(other Format) bool {
 // because an invalidation of its tags would miss any other value.
 func (f Format) CanRead(stored Format) bool { return f&^stored&marked == 0 && f.SharesSchema(stored) }
 
+// Ignores reports whether a stored value is absent for a map of format f, because it lacks only the mark. The map may
+// replace such a value, since its writer can read the replacement.
+func (f Format) Ignores(stored Format) bool {
+	return f.Marked() && !stored.Marked() && f.SharesSchema(stored)
+}
+
 // Valid reports whether this release knows the format.
 func (f Format) Valid() bool {
 	return f>>(flagsShift+FormatFlagBits) == 0 && f.Encoding() != encodingMask && (f.Versioned() || f.Schema() == 0)
