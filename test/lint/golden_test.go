@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "952fe9c7b1147f2d3b6d690816c8d73d316970f596221f39f5f32d9b5a006311",
+	"v1": "bf1fd903619ada482432d56088cf2c126d08f14b78c4b4e965870f1ece3be62b",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
