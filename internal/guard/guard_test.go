@@ -38,6 +38,17 @@ func TestContextWithoutDeadlineDoesNotAllocate(t *testing.T) {
 	}
 }
 
+func TestValueOfBrokenContextIsNil(t *testing.T) {
+	type key struct{}
+	if got := Value(context.WithValue(t.Context(), key{}, 1), key{}); got != 1 {
+		t.Errorf("got %v, want 1", got)
+	}
+	var broken struct{ context.Context }
+	if got := Value(broken, key{}); got != nil {
+		t.Errorf("got %v from a broken context, want nil", got)
+	}
+}
+
 // selfPanicking defeats the recovery of package fmt.
 type selfPanicking struct{}
 
