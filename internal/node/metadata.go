@@ -34,6 +34,12 @@ func (n *Node) Do(ctx context.Context, size int, encode forward.Encode) (forward
 // reachable while a quorum responds.
 func (n *Node) Outage() uint64 { return n.metadata.Outage() }
 
+// AwaitsSnapshot reports whether this node needs a snapshot of the metadata group before it can apply new entries.
+func (n *Node) AwaitsSnapshot() bool {
+	r := n.metadata.Replica()
+	return r != nil && r.AwaitsSnapshot()
+}
+
 // MemoryBudget returns this node's whole memory budget in bytes.
 func (n *Node) MemoryBudget() int64 { return n.metadata.Budget().Total }
 

@@ -32,6 +32,13 @@ func (p *Partition) canServe(index uint64) bool {
 	return p.hasReplica.Load() && p.epochs.HasApplied(index)
 }
 
+// IsCurrent reports whether this node holds a replica that has applied all that earlier reads on this node have
+// observed.
+func (p *Partition) IsCurrent() bool {
+	_, seen := p.Seen()
+	return p.canServe(seen)
+}
+
 // Read returns the cache entry for key from the local replica. It returns [ErrNoReplica] unless the replica
 // has applied the log up to index, and up to the highest index that any earlier read on this node has
 // observed.

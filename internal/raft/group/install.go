@@ -57,8 +57,14 @@ func (m *stateMachine) newSnapshotBuilder(meta *raft.SnapshotMeta) snapshot.Buil
 	in.Decoder = snapshot.NewDecoder(in.addRecord)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.incoming = in
+	m.setIncoming(in)
 	return in
+}
+
+// setIncoming sets the snapshot that is being received. The caller holds mu.
+func (m *stateMachine) setIncoming(in *incomingSnapshot) {
+	m.incoming = in
+	m.receiving.Store(in != nil)
 }
 
 // addRecord adds one record to the new state. The stream's total size is known once the first record has
@@ -126,7 +132,7 @@ func (in *incomingSnapshot) Cancel() {
 	in.fsm.mu.Lock()
 	defer in.fsm.mu.Unlock()
 	if in.fsm.incoming == in {
-		in.fsm.incoming = nil
+		in.fsm.setIncoming(nil)
 		in.fsm.state.Balancer.SetIncomingSnapshotBytes(0)
 		in.fsm.keepWithinBudget() // the node was allowed more memory while it received the snapshot; see usageLocked
 	}
@@ -308,7 +314,7 @@ func (m *stateMachine) install(s *incomingSnapshot) (last uint64) {
 	m.version.since.Store(m.state.Clock())
 	m.lastApplied.Store(last)
 	m.meta = s.meta
-	m.incoming = nil
+	m.setIncoming(nil)
 	m.stateDropped.Store(false)
 	return last
 }

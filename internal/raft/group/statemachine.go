@@ -43,6 +43,7 @@ type stateMachine struct {
 	usesLogReserve atomic.Bool
 
 	incoming       *incomingSnapshot // the snapshot being received or awaiting Restore, or nil
+	receiving      atomic.Bool       // incoming is not nil; written with mu held
 	stateDropped   atomic.Bool       // the state was discarded to fit a snapshot, or frozen; written with mu held
 	snapshotTooOld bool              // the last snapshot that a leader offered was older than the local log
 
