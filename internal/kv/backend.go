@@ -9,6 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
@@ -38,6 +39,10 @@ type backend interface {
 	changes(ctx context.Context, timeout time.Duration, keys []string) lease.Result
 	// barrier waits until changes includes all acknowledged writes; see [Shard.LatestChanges].
 	barrier(ctx context.Context, eventual bool) error
+	// describeReplica sets the fields of p that depend on this node's replica.
+	describeReplica(p *local.Period)
+	// readsLocally reports whether this node's replica serves eventual lookups.
+	readsLocally() bool
 	// checkTags implements [Shard.CheckTags].
 	checkTags(ctx context.Context, timeout time.Duration, checks []*TagCheck)
 }

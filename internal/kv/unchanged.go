@@ -34,7 +34,7 @@ func (s *Shard) LatestChanges(ctx context.Context, timeout time.Duration, keys [
 	eventual bool) (lease.Result, bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if s.Err != nil || timeout <= 0 || s.Outage() != 0 {
+	if s.Err != nil || timeout <= 0 || s.Period().Outage != 0 {
 		return s.Changes(ctx, 0, keys), false
 	}
 	err := s.backend.barrier(ctx, eventual)

@@ -216,7 +216,8 @@ func (t *loadTable) acquire(q *acquire, process uint64) Result {
 		if len(v.holders) > 0 {
 			return Busy, nil
 		}
-		if refresh && !t.admitRefresh(v, q.MaxBackoff) {
+		// A refresh of a node-local value has no entry to replace, and each node needs its own.
+		if expected != 0 && !t.admitRefresh(v, q.MaxBackoff) {
 			return Busy, nil
 		}
 		v.grant()

@@ -91,3 +91,12 @@ func keysOf[T routed](batch []T) []string {
 	}
 	return keys
 }
+
+// hitsOf returns the hits that the items embed.
+func hitsOf[T routed](items []T) []*hit {
+	hits := make([]*hit, len(items))
+	for i, item := range items {
+		hits[i] = item.route()
+	}
+	return hits
+}

@@ -46,8 +46,9 @@ func bind(m *kv.Map, g *Group) *loader {
 // kvTable is a [kv.Map] as a [table].
 type kvTable struct{ *kv.Map }
 
-func (t kvTable) IsDue(e group.Entry) bool { return t.Refresh.IsDue(e) }
-func (t kvTable) Observe()                 { t.Shared.Observe() }
+func (t kvTable) IsDue(e group.Entry) bool        { return t.Refresh.IsDue(e) }
+func (t kvTable) Age(e group.Entry) time.Duration { return t.Refresh.Age(e) }
+func (t kvTable) Observe()                        { t.Shared.Observe() }
 
 func (t kvTable) Route(ctx context.Context, deadline time.Time, keys []kv.Key) ([]hit, error) {
 	shards, err := t.Map.Route(ctx, deadline)
@@ -86,6 +87,7 @@ func fromKV(h kv.Hit) hit { return hit{kvShard{h.Shard}, h.Entry} }
 type kvShard struct{ *kv.Shard }
 
 func (s kvShard) Err() error     { return s.Shard.Err }
+func (s kvShard) Outage() uint64 { return s.Period().Outage }
 func (s kvShard) DataID() uint64 { return s.Group.DataID() }
 
 func (s kvShard) NewLeases(maxAge time.Duration) leases {

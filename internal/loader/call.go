@@ -31,13 +31,14 @@ const (
 
 // A call is an attempt to get the value of one key. From starting until its function returns, it is called a load.
 type call struct {
-	hit             // the key, its shard, and any entry to replace (due for refresh, or unreadable)
+	hit             // the key, its shard, and any entry to replace (due, superseded or unreadable)
 	fetch           *fetch
 	keyState        *keyState
 	owner           *waiter // whose function the call runs; nil for a refresh
 	done            chan struct{}
 	created         uint64        // Group.sequence when the call was created
 	cluster, outage uint64        // the shard's cluster ID and outage number when the call was created
+	period          local.Period  // the shard's period before the call read baseVersion
 	baseVersion     atomic.Uint64 // the load reflects all changes up to this version
 	tagsVersion     uint64        // the load reflects all tag invalidations up to this version; set before it starts
 	tracking        fsm.Tracking

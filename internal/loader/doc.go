@@ -42,7 +42,8 @@
 //
 // # Values that stay on this node
 //
-// During an outage, when the node has no leader, a call neither requests a lease nor writes to the cluster,
-// and keeps its value in a node-local LRU cache. That cache also holds the value of a key whose entry was
-// written by another release of the application that is still running. The local value shadows that entry.
+// During an outage, when the node has no leader or waits for a snapshot, a call neither requests a lease nor writes to
+// the cluster. A value that the cluster does not take, for that or any other reason, stays in a node-local LRU cache.
+// That cache also holds the value of a key whose entry was written by another release of the application that is still
+// running. The local value shadows that entry, and its load takes no lease.
 package loader

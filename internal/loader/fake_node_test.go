@@ -105,7 +105,8 @@ func (m *fakeMap) Probe(ctx context.Context, deadline time.Time, hits []hit) (re
 	responded = true
 	for i, h := range hits {
 		s := m.shardOf(h.Key)
-		if m.isLocal() || s.reachLeader(ctx, time.Until(deadline)) {
+		readsReplica := m.isEventual() && s.Outage() != 0 && s.Period().HasReplica
+		if m.isLocal() || readsReplica || s.reachLeader(ctx, time.Until(deadline)) {
 			hits[i].Entry = s.lookUp(h.Key)
 		} else if s.Outage() == 0 {
 			responded = false
@@ -120,8 +121,10 @@ func (m *fakeMap) FindForeign(key string) (group.Entry, bool) {
 }
 
 func (m *fakeMap) IsDue(e group.Entry) bool {
-	return e.Found() && time.Since(time.Unix(0, int64(e.Birth))) >= m.refreshAfter
+	return e.Found() && m.Age(e) >= m.refreshAfter
 }
+
+func (m *fakeMap) Age(e group.Entry) time.Duration { return time.Since(time.Unix(0, int64(e.Birth))) }
 
 func (m *fakeMap) Observe() {}
 

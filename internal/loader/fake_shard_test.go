@@ -11,6 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -34,6 +35,8 @@ type faults struct {
 	outage       uint64 // the node knows that it has no leader
 	unresponsive bool   // the leader does not respond, but the node has not noticed yet
 	lagging      bool   // the replica applies nothing
+	noReplica    bool   // the node does not hold the partition
+	installs     uint64 // how many snapshots the replica has installed
 	dataLosses   uint64 // how often the group has lost all its entries
 
 	pendingKey, pendingTag string // this node has invalidated them, and the group has not applied that yet
@@ -170,6 +173,22 @@ func (s *fakeShard) Version() uint64 { return read(s, func() uint64 { return s.a
 func (s *fakeShard) Err() error     { return nil }
 func (s *fakeShard) Outage() uint64 { return read(s, func() uint64 { return s.outage }) }
 func (s *fakeShard) DataID() uint64 { return read(s, func() uint64 { return 1 + s.dataLosses }) }
+
+func (s *fakeShard) Period() local.Period {
+	f := read(s, func() faults { return s.faults })
+	return local.Period{DataID: 1 + f.dataLosses, Installs: f.installs, Outage: f.outage, HasReplica: !f.noReplica}
+}
+
+func (s *fakeShard) IsReplaced(key string, version uint64) bool {
+	return s.lookUp(key).Version != version
+}
+
+func (s *fakeShard) History() kv.History {
+	if s.Outage() == 0 {
+		return s
+	}
+	return read(s, func() *fakeShard { return &fakeShard{replicated: true, log: s.log, applied: s.applied} })
+}
 
 func (s *fakeShard) NewLeases(time.Duration) leases { return fakeLeases{s} }
 

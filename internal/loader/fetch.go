@@ -152,7 +152,7 @@ func (f *fetch) run() {
 			c.tracking.Stop()
 		}
 	}()
-	f.waiting = f.newBatches(f.calls)
+	f.waiting = f.newBatches(f.finishFromLocal(f.calls))
 	f.acquire(func(b *batch) (lease.Response, error) { return f.requestLeases(f.group.store.Closing(), b) })
 	for len(f.ready)+len(f.waiting) > 0 && f.ctx.Err() == nil && f.group.store.Closing().Err() == nil {
 		if len(f.ready) == 0 {
@@ -228,7 +228,7 @@ func (f *fetch) acquire(send func(*batch) (lease.Response, error)) {
 	ready := make([]*batch, len(f.waiting))
 	panics.ForEach(f.waiting, func(i int, b *batch) error {
 		r, err := send(b)
-		ready[i] = &batch{shard: b.shard, lease: b.lease}
+		ready[i] = &batch{shard: b.shard, lease: b.lease, hasShadows: b.hasShadows}
 		if err != errInterrupted {
 			ready[i].calls = f.dispatch(b, r, err)
 		}
@@ -326,6 +326,10 @@ var (
 
 // requestLeases sends the first lease request of a batch.
 func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, error) {
+	period := b.shard.Period()
+	for _, c := range b.calls {
+		c.period = period
+	}
 	if err := b.shard.Err(); err != nil {
 		return lease.Response{}, err
 	}
@@ -360,6 +364,9 @@ func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, er
 func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 	calls := b.calls
 	b.calls = nil
+	if f.isRefresh && calls[0].outage != 0 { // the values will stay on this node
+		return calls
+	}
 	if err != nil && f.isRefresh { // without a leader's response, storing the refreshed values would fail too
 		f.refreshFailed(err)
 		f.group.finish(calls, &result{err: err})
@@ -400,7 +407,7 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 }
 
 // finishFromCache finishes the calls whose keys have a new, readable entry, and returns the others. If
-// beforeLoad is set, it records an unreadable entry as the one to replace or shadow.
+// beforeLoad is set, it records an unreadable or superseded entry as the one to replace or shadow.
 func (f *fetch) finishFromCache(calls []*call, timeout time.Duration, beforeLoad bool) (left []*call) {
 	hits := make([]hit, len(calls))
 	for i, c := range calls {
@@ -412,7 +419,9 @@ func (f *fetch) finishFromCache(calls []*call, timeout time.Duration, beforeLoad
 	}
 	f.table.Probe(f.group.store.Closing(), time.Now().Add(timeout), hits)
 	for i, h := range hits {
-		if h.Found() && (beforeLoad || h.Version != calls[i].Version) {
+		if beforeLoad && f.isSuperseded(h.Entry) {
+			calls[i].Entry = h.Entry
+		} else if h.Found() && (beforeLoad || h.Version != calls[i].Version) {
 			data, err := f.schema.Adapt(h.Format, h.Bytes)
 			if err == nil {
 				err = f.plan.Validate(data)

@@ -95,7 +95,7 @@ func (f *fixture) closeAndCheck() {
 		"keys":             len(g.keys),
 		"running loads":    len(g.loading),
 		"detached loads":   g.numDetached,
-		"refreshes":        g.numRefreshes,
+		"refreshes":        len(g.numRefreshes),
 		"background bytes": int(g.backgroundBytes.Load()),
 		"bytes in flight":  g.replicatedStores.inFlight + g.partitionedStores.inFlight,
 	} {
@@ -204,7 +204,7 @@ func (f *fixture) getOrLoadInto(ctx context.Context, results map[string]result, 
 	for _, key := range keys {
 		s := f.m.shardOf(key)
 		h := hit{s, s.lookUp(key)}
-		if f.isLocal() && use(&h) {
+		if f.isLocal() && !f.isSuperseded(h.Entry) && use(&h) {
 			hits = append(hits, h)
 		} else {
 			missing = append(missing, kv.Key{Encoded: key})

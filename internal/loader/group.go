@@ -37,14 +37,16 @@ type Group struct {
 
 	sequence atomic.Uint64 // a logical clock that orders requests and loads; it advances under mu
 
-	mu                        sync.Mutex              // guards the fields below, and parts of many other types
-	keys                      map[local.Key]*keyState // the keys that have calls or waiters
-	loading                   map[*fetch]struct{}     // the fetches whose load function is running
-	numDetached, numRefreshes int
+	mu           sync.Mutex              // guards the fields below, and parts of many other types
+	keys         map[local.Key]*keyState // the keys that have calls or waiters
+	loading      map[*fetch]struct{}     // the fetches whose load function is running
+	numDetached  int
+	numRefreshes map[string]int // by map
 }
 
 func newGroup(env environment) *Group {
-	g := &Group{environment: env, keys: make(map[local.Key]*keyState), loading: make(map[*fetch]struct{})}
+	g := &Group{environment: env, keys: make(map[local.Key]*keyState), loading: make(map[*fetch]struct{}),
+		numRefreshes: make(map[string]int)}
 	panics.AfterDone(g.store.Fail, g.store.Closing(), func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()

@@ -64,6 +64,8 @@ type table interface {
 	FindForeign(key string) (group.Entry, bool)
 	// IsDue reports whether an entry is due for a refresh.
 	IsDue(group.Entry) bool
+	// Age returns the time since an entry was written.
+	Age(group.Entry) time.Duration
 	// Observe makes the map report this node's writes to the Group from now on; see [kv.Observer].
 	Observe()
 
@@ -77,7 +79,6 @@ type table interface {
 
 // A schema relates stored values to the value type of one map.
 type schema interface {
-	local.Schemas
 	// IsForeign reports whether the map cannot read a value; see [command.Format.CanRead].
 	IsForeign(command.Format) bool
 	// IsContested reports whether an entry has another schema version, which a running process still uses.
@@ -90,9 +91,12 @@ type schema interface {
 
 // A shard is the part of a map in one Raft group; see [kv.Shard]. Shards are comparable.
 type shard interface {
+	local.Shard
 	// Err returns the reason if the shard is only a placeholder. The loader then uses it for no request.
 	Err() error
-	// Outage returns the ID of the group's current outage, or 0 if it has a reachable leader.
+	// Period returns the group's current period on this node.
+	Period() local.Period
+	// Outage returns the Outage of that period: 0 if the group has a reachable leader, and the node can apply its log.
 	Outage() uint64
 	// DataID returns a number that changes when the group loses all its entries, or 0 if it is unknown.
 	DataID() uint64
@@ -112,6 +116,8 @@ type shard interface {
 
 	// Track starts recording changes to key, and returns the version that this node has applied.
 	Track(key string) (fsm.Tracking, uint64)
+	// History returns a history that includes every change that reads on this node may have seen.
+	History() kv.History
 	// Changes returns when keys last changed. The result is empty if the leader does not respond in time.
 	Changes(ctx context.Context, timeout time.Duration, keys []string) lease.Result
 	// LatestChanges is like Changes, and reports whether it includes all changes acknowledged before the call.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -62,30 +61,19 @@ func (s *settings) maxResponseTimeout() time.Duration {
 // loader loads the missing values of one map.
 type loader struct {
 	settings
-	group    *Group
-	table    table
-	schema   schema
-	localMap local.Map
+	group  *Group
+	table  table
+	schema schema
 }
 
 func newLoader(g *Group, t table, schema schema, s settings) *loader {
-	m := local.Map{Name: s.name, Signature: s.signature, MaxStaleness: s.maxStaleness(), Schemas: schema}
-	return &loader{settings: s, group: g, table: t, schema: schema, localMap: m}
+	return &loader{settings: s, group: g, table: t, schema: schema}
 }
 
 func (l *loader) key(key string) local.Key { return local.Key{Map: l.name, Key: key} }
 
 // wrap prefixes err with the operation and the map's name. It returns nil if err is nil.
 func (l *loader) wrap(err error) error { return errs.Wrap("loading entries", l.name, err) }
-
-// findLocal returns the value in the node-local cache for a lookup that found no usable entry.
-func (l *loader) findLocal(miss *hit, outage uint64) local.Value {
-	var contested uint64
-	if l.schema.IsContested(miss.Entry) {
-		contested = miss.Version
-	}
-	return l.group.local.Get(&l.localMap, miss.Key, contested, outage)
-}
 
 // source is a load function.
 type source interface {
@@ -172,7 +160,7 @@ func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *hit) b
 			if e, ok := r.table.FindForeign(h.Key); ok {
 				h.Entry = e
 			}
-		} else if onHit(r.ctx, i, &hits[i]) {
+		} else if !r.isSuperseded(h.Entry) && onHit(r.ctx, i, &hits[i]) {
 			continue
 		}
 		hits[i] = hit{} // the key will be loaded, so exclude it from the refresh below
@@ -192,28 +180,6 @@ func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *hit) b
 	}
 	r.ttl, err = r.table.WriteTTL(r.opts)
 	return missing, errors.Join(err, kv.CheckCount(len(missing)))
-}
-
-// lookUpLocally calls onLoaded with the values that the node-local cache holds, and returns the remaining
-// waiters, without duplicate keys.
-func (r *request) lookUpLocally(waiters []*waiter, onLoaded func(int, result)) []*waiter {
-	for _, w := range waiters {
-		w.cached = r.findLocal(&w.hit, w.shard.Outage())
-	}
-	r.checkShadows(waiters)
-	missing := waiters[:0]
-	seen := make(map[string]bool)
-	for _, w := range waiters {
-		r.counters.CountRead(w.cached.Found)
-		if w.cached.Found {
-			onLoaded(w.index, result{Value: kv.Value{Bytes: w.cached.Bytes}})
-		} else if !seen[w.Key] {
-			w.Key = strings.Clone(w.Key) // loads and lease requests can outlive the caller
-			seen[w.Key] = true
-			missing = append(missing, w)
-		}
-	}
-	return missing
 }
 
 // await waits for the outcomes of the waiters, and calls onLoaded with their values. It returns new waiters for the

@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// maxRefreshes is the maximum number of concurrent refreshes on a node.
+	// maxRefreshes is the maximum number of concurrent refreshes of one map on a node. The limit is per map, so that a
+	// source that hangs does not stop the refreshes of another.
 	maxRefreshes = 256
 	// refreshTimeout is how long a refresh waits for a response from the cluster.
 	refreshTimeout = time.Second
@@ -30,16 +31,25 @@ func (l *loader) refresh(src source, opts kv.WriteOptions, hits []hit) {
 	}
 	defer panics.Catch(l.group.store.Fail)
 	var due []hit
-	limit := l.group.timeout
-	for i := range hits {
-		h := &hits[i]
-		if len(due) < command.MaxElements && l.table.IsDue(h.Entry) && h.shard.Outage() == 0 {
-			due = append(due, *h)
-			limit = max(limit, l.group.host.Remaining(h.Expiry))
+	for _, h := range hits {
+		if l.table.IsDue(h.Entry) {
+			due = append(due, h)
 		}
 	}
+	l.startRefresh(src, opts, due)
+}
+
+// startRefresh starts reloading those of the entries and node-local values in due that have no call in flight.
+func (l *loader) startRefresh(src source, opts kv.WriteOptions, due []hit) {
 	if len(due) == 0 {
 		return
+	}
+	due = due[:min(len(due), command.MaxElements)]
+	limit := l.group.timeout
+	for _, h := range due {
+		if h.Expiry != 0 {
+			limit = max(limit, l.group.host.Remaining(h.Expiry))
+		}
 	}
 	ttl, err := l.table.WriteTTL(opts)
 	if err != nil { // the read was a hit, so invalid write options are not reported
@@ -64,15 +74,16 @@ func (g *Group) newRefresh(j *job, due []hit) (f *fetch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for _, h := range due {
-		if len(g.callsOf(j.key(h.Key))) > 0 || (f == nil && g.numRefreshes == maxRefreshes) {
+		if len(g.callsOf(j.key(h.Key))) > 0 || (f == nil && g.numRefreshes[j.name] == maxRefreshes) {
 			continue
 		}
 		if f == nil {
 			f = j.newFetch(refreshTimeout)
 			f.isRefresh = true
-			g.numRefreshes++
+			g.numRefreshes[j.name]++
 		}
-		g.newCall(f, hit{shard: h.shard, Entry: group.Entry{Key: strings.Clone(h.Key), Version: h.Version}}, 0)
+		old := group.Entry{Key: strings.Clone(h.Key), Version: h.Version}
+		g.newCall(f, hit{h.shard, old}, h.shard.Outage())
 	}
 	return f
 }
@@ -81,7 +92,10 @@ func (g *Group) newRefresh(j *job, due []hit) (f *fetch) {
 func (g *Group) finishRefresh(f *fetch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.numRefreshes--
+	g.numRefreshes[f.name]--
+	if g.numRefreshes[f.name] == 0 {
+		delete(g.numRefreshes, f.name)
+	}
 	for _, c := range f.calls {
 		c.loaded = result{}
 		if len(f.callers) == 0 {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/lease"
 )
 
@@ -72,7 +73,6 @@ func TestRefreshDoesNotUndoRemoval(t *testing.T) {
 func TestRefreshNeedsLease(t *testing.T) {
 	for name, condition := range map[string]func(*fakeShard){
 		"held elsewhere":      func(s *fakeShard) { s.setLease("k", loadingElsewhere) },
-		"outage":              func(s *fakeShard) { s.inject(faults{outage: 1}) },
 		"unresponsive leader": func(s *fakeShard) { s.inject(faults{unresponsive: true}) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -111,7 +111,7 @@ func TestHangingRefreshIsCanceled(t *testing.T) {
 	}, refreshing)
 }
 
-func TestRefreshesAreLimited(t *testing.T) {
+func TestRefreshesAreLimitedPerMap(t *testing.T) {
 	run(t, func(f *fixture) {
 		for i := range maxRefreshes + 1 {
 			f.shard.set(strconv.Itoa(i), "old")
@@ -124,5 +124,75 @@ func TestRefreshesAreLimited(t *testing.T) {
 				f.wantQuery(key)
 			}
 		}
+		f.wantNoQuery()
+		other := f.reopen(func(s *settings) { s.name = "other" })
+		other.get("0").want("old")
+		other.wantQuery("0")
 	}, refreshing)
+}
+
+func TestRefreshesContinueDuringOutage(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		f.shard.inject(faults{outage: 1})
+		startRefresh(f, "k").reply("new")
+		f.get("k").want("new")
+		sleep(local.MaxTTL - time.Second)
+		f.get("k").want("new")
+		f.wantQuery("k").reply("newer")
+		sleep(time.Second)
+		f.get("k").want("newer")
+		f.wantStored("k", "old")
+	}, refreshing)
+}
+
+func TestSupersededEntryIsNotReturnedAgain(t *testing.T) {
+	for name, tt := range map[string]struct {
+		before faults
+		event  func(*fixture)
+	}{
+		"after the value's TTL": {faults{outage: 1}, func(*fixture) { sleep(local.MaxTTL) }},
+		"after a failed write":  {faults{outage: 1}, func(f *fixture) { f.group.Forget("m", "k") }},
+		"after the outage":      {faults{outage: 1}, func(f *fixture) { f.shard.heal() }},
+		"after a snapshot": {faults{storeErr: errs.ErrSkipped},
+			func(f *fixture) { f.shard.inject(faults{installs: 1}) }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runBothKinds(t, func(f *fixture) {
+				f.shard.inject(tt.before)
+				startRefresh(f, "k").reply("new")
+				tt.event(f)
+				c := f.get("k")
+				f.wantQuery("k").fail(errSource)
+				c.wantErr(errSource)
+
+				f.shard.play(func() { f.shard.outage = 0 })
+				f.load("k", "newer")
+				f.wantStored("k", "newer")
+				sleep(refreshAfter)
+				f.get("k").want("newer") // the new entry is refreshed in the background again
+				f.wantQuery("k")
+			}, refreshing)
+		})
+	}
+}
+
+func TestRefreshDuringOutageHidesWhatSourceNoLongerHas(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		f.shard.inject(faults{outage: 1})
+		startRefresh(f, "k").fail(errs.ErrNotFound)
+		c := f.get("k")
+		f.wantQuery("k").fail(errs.ErrNotFound)
+		c.wantErr(errs.ErrNotFound)
+	}, refreshing)
+}
+
+func TestEntryThatWasMissedDuringOutageIsSuperseded(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.shard.set("k", "old")
+		sleep(refreshAfter)
+		f.shard.inject(faults{outage: 1, noReplica: true})
+		f.load("k", "new")
+		f.shard.inject(faults{noReplica: true})
+		f.load("k", "newer")
+	}, refreshing, partitioned)
 }

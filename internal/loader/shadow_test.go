@@ -2,7 +2,9 @@ package loader
 
 import (
 	"testing"
+	"time"
 
+	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/lease"
 )
 
@@ -33,10 +35,9 @@ func TestEntryOfStoppedReleaseIsReplaced(t *testing.T) {
 
 func TestShadowIsDropped(t *testing.T) {
 	for name, event := range map[string]func(*fixture){
-		"if the entry is replaced":   func(f *fixture) { f.shard.setWithSchema("k", "newer", otherSchema) },
-		"if the entry is removed":    func(f *fixture) { f.shard.remove("k") },
-		"if its tag is invalidated":  func(f *fixture) { f.shard.invalidateTag("red") },
-		"if the other release stops": func(f *fixture) { f.m.otherReleaseRuns.Store(false) },
+		"if the entry is replaced":  func(f *fixture) { f.shard.setWithSchema("k", "newer", otherSchema) },
+		"if the entry is removed":   func(f *fixture) { f.shard.remove("k") },
+		"if its tag is invalidated": func(f *fixture) { f.shard.invalidateTag("red") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			runBothKinds(t, func(f *fixture) {
@@ -46,6 +47,22 @@ func TestShadowIsDropped(t *testing.T) {
 			}, tagged)
 		})
 	}
+}
+
+func TestShadowIsValidWhileItsEntryIsUnchanged(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		loadShadow(f)
+		f.m.otherReleaseRuns.Store(false)
+		f.shard.inject(faults{installs: 1})
+		sleep(time.Hour)
+		f.get("k").want("ours")
+
+		f.shard.set("k", "replaced")
+		sleep(local.MaxTTL)
+		if !f.group.local.IsEmpty() {
+			f.t.Error("the shadow of a replaced entry was not freed")
+		}
+	}, tagged)
 }
 
 func TestShadowExpiresInsteadOfBeingRefreshed(t *testing.T) {

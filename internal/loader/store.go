@@ -13,7 +13,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
-	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
@@ -37,8 +36,9 @@ func (f *fetch) store(_ int, b *batch) error {
 	absent := make([]bool, len(b.calls))
 	defer g.finish(b.calls, nil)
 	defer b.releaseHold(absent)
-	var calls, shadows []*call
+	var values, removals, shadows []*call
 	outage := b.shard.Outage()
+	mayWrite := outage == 0 && b.lease != nil
 	for i, c := range b.calls {
 		r := &c.loaded
 		absent[i] = !r.found && r.err == nil
@@ -48,34 +48,42 @@ func (f *fetch) store(_ int, b *batch) error {
 			f.recordStoreError(1, err)
 			cacheable = err == nil
 		}
-		otherSchemaLive := f.schema.IsContested(c.Entry)
-		mayDeleteOld := c.Found() && !otherSchemaLive && outage == 0
+		isContested := b.hasShadows || f.schema.IsContested(c.Entry)
 		switch {
-		case cacheable && otherSchemaLive && outage == 0:
+		case cacheable && isContested && outage == 0:
 			shadows = append(shadows, c)
 		case cacheable:
-			calls = append(calls, c)
-		case mayDeleteOld && f.shouldDeleteOld(r):
+			values = append(values, c)
+		case isContested || !f.shouldDeleteOld(r):
+		case c.Found() && mayWrite:
+			f.dropLocal(c)
 			r.TTL = command.Remove
 			r.Tags = nil
-			calls = append(calls, c)
+			removals = append(removals, c)
+		case c.Found():
+			f.supersede(c)
+			f.dropLocal(c)
+		default:
+			f.dropLocal(c)
 		}
 	}
-	f.cacheLocally(shadows, 0)
+	f.keepShadows(shadows)
+	calls := slices.Concat(values, removals)
 	if len(calls) == 0 {
 		return nil
 	}
-	if outage != 0 || b.lease == nil {
-		if outage != 0 {
-			f.cacheLocally(calls, outage)
-		}
-		f.recordStoreError(len(calls), cmp.Or(b.shard.Err(), errs.ErrNoLeader))
+	if !mayWrite {
+		f.keep(values)
+		f.recordStoreError(len(values), cmp.Or(b.shard.Err(), errs.ErrNoLeader))
 		return nil
 	}
 	ctx, cancel := context.WithCancel(context.Background()) // no deadline needed: the write applies the cache's timeout
 	defer cancel()
 	memory := int64(sizeOf(calls...) + backgroundOverhead)
+	var keeping sync.Once
+	defer keeping.Do(func() {}) // the calls must not be used after the fetch has ended
 	late := panics.AfterFunc(f.group.store.Fail, maxStoreWait, func() {
+		keeping.Do(func() { f.keep(values) }) // the write may wait for seconds, and then be skipped
 		// Writes may be stuck even though the leader responds to lease requests, so other nodes must not
 		// keep waiting for this value either.
 		panics.AfterFunc(f.group.store.Fail, f.maxResponseTimeout()-maxStoreWait, func() { b.releaseHold(absent) })
@@ -130,23 +138,36 @@ func splitWrites(calls []*call) (writes [][]*call) {
 	return writes
 }
 
-// write performs one of the writes of splitWrites.
+// write performs one of the writes of splitWrites. The values that the cluster cannot take stay on this node.
 func (f *fetch) write(ctx context.Context, s shard, calls []*call) {
-	if calls[0].loaded.TTL != command.Remove {
+	isRemoval := calls[0].loaded.TTL == command.Remove
+	if !isRemoval {
 		release, ok := f.enterWindow(ctx, sizeOf(calls...)+storeOverhead)
 		if !ok {
 			f.recordStoreError(len(calls), errs.ErrSkipped)
+			f.keep(calls)
 			return
 		}
 		defer release()
 		ctx = context.Background() // canceling would free the window, but not the link
 	}
-	discarded, overwritten := f.storeUnchanged(ctx, s, calls)
+	discarded, overwritten, err := f.storeUnchanged(ctx, s, calls)
+	isRefused := err != nil && !errors.Is(err, errs.ErrTooLarge)
+	for i, c := range calls {
+		if !isRemoval && (isRefused || c.isHidden()) {
+			f.keep(calls[i : i+1])
+		} else {
+			f.dropLocal(c)
+		}
+	}
 	if discarded > 0 {
 		f.counters.Discarded.Add(uint64(discarded))
 		f.finishFromCache(overwritten, maxStoreWait, false) // return the newer value that won, if possible
 	}
 }
+
+// isHidden reports whether this node has a pending invalidation that would remove the loaded value.
+func (c *call) isHidden() bool { return c.shard.Hides(c.Key) || c.shard.HidesTags(c.loaded.Tags) }
 
 func (f *fetch) window() *window {
 	if f.replicated {
@@ -182,44 +203,14 @@ func (f *fetch) shouldDeleteOld(r *result) bool {
 	return f.isRefresh && (r.err == nil || guard.Is(r.err, errs.ErrNotFound))
 }
 
-// cacheLocally adds loaded values to the node-local cache. If outage is nonzero, it adds only those whose
-// load started during that outage. If outage is 0, the values shadow entries that another release of the
-// application wrote; see package local. It skips the keys that this node has written since the call was
-// created.
-func (f *fetch) cacheLocally(calls []*call, outage uint64) {
-	for _, c := range calls {
-		if f.plan.Validate(c.loaded.Bytes) != nil || (outage != 0 && c.outage != outage) {
-			continue
-		}
-		e := local.Entry{Bytes: c.loaded.Bytes, Map: &f.localMap, TTL: f.table.Lifetime(c.loaded.TTL.Or(f.ttl)),
-			Outage: outage, Version: c.Version, Schema: c.Format.Schema()}
-		if outage == 0 && f.refreshAfter != 0 { // local values are never refreshed, so expire them instead
-			e.TTL = min(cmp.Or(e.TTL, f.refreshAfter), f.refreshAfter)
-		}
-		f.group.addLocal(c, e)
-	}
-}
-
-func (g *Group) addLocal(c *call, e local.Entry) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(c.loaded.Tags) > 0 {
-		e.Tagged = &local.Tagged{Tags: c.loaded.Tags, Sequence: c.sequence}
-		e.Tagged.Version.Store(c.tagsVersion)
-	}
-	e.Start = c.start
-	if !c.superseded {
-		g.local.Add(c.fetch.key(c.Key), e)
-	}
-}
-
 // storeUnchanged stores the values whose keys and tags have not changed since their load started. It
-// returns the number of discarded values, and the calls whose keys another writer has set, but not removed,
-// in the meantime.
+// returns the number of discarded values, the calls whose keys another writer has set, but not removed,
+// in the meantime, and the error of the write.
 //
 // The conditional write can fail spuriously after other keys were removed; see fsm.History.Track. It is
 // therefore retried with the latest version at which the keys are known to be unchanged.
-func (f *fetch) storeUnchanged(ctx context.Context, s shard, calls []*call) (discarded int, overwritten []*call) {
+func (f *fetch) storeUnchanged(ctx context.Context, s shard, calls []*call) (discarded int, overwritten []*call,
+	_ error) {
 	discarded = len(calls)
 	for attempt := range maxStoreAttempts {
 		if attempt > 0 || f.replicated {
@@ -230,7 +221,7 @@ func (f *fetch) storeUnchanged(ctx context.Context, s shard, calls []*call) (dis
 		tagsVersion := uint64(math.MaxUint64)
 		for _, c := range calls {
 			v := &c.loaded
-			if c.inSameCluster() && !s.Hides(c.Key) && !s.HidesTags(v.Tags) {
+			if c.inSameCluster() && !c.isHidden() {
 				values = append(values, kv.Loaded{Key: c.Key, Bytes: v.Bytes, TTL: v.TTL, Tags: v.Tags, Old: c.Version})
 				tagsVersion = min(tagsVersion, c.tagsVersion)
 			}
@@ -243,10 +234,10 @@ func (f *fetch) storeUnchanged(ctx context.Context, s shard, calls []*call) (dis
 		discarded -= len(values) - conflicts
 		f.recordStoreError(failed, err)
 		if err != nil || conflicts == 0 {
-			break
+			return discarded, overwritten, err
 		}
 	}
-	return discarded, overwritten
+	return discarded, overwritten, nil
 }
 
 // filterUnchanged returns the calls whose keys have not changed, and advances them to the current version.

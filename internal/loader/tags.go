@@ -7,7 +7,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/kv"
-	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
@@ -127,26 +126,4 @@ func (r *request) checkJoined(all []*waiter, onLoaded func(int, result)) (retry 
 		}
 	}
 	return retry
-}
-
-// checkShadows drops the node-local values that another node may have invalidated by tag. Such a value
-// stands in for a replicated entry of another release; see package local. That entry can carry different
-// tags and survive the invalidation, so checking its version is not enough.
-func (r *request) checkShadows(waiters []*waiter) {
-	var shadows []*waiter
-	var checks []*tagCheck
-	for _, w := range waiters {
-		if t := w.cached.Unchecked; t != nil {
-			shadows = append(shadows, w)
-			checks = append(checks, newTagCheck(w.shard, t.Tags, t.Version.Load()))
-		}
-	}
-	r.checkTags(checks)
-	for i, w := range shadows {
-		if checks[i].First == 0 {
-			w.cached.Unchecked.Version.Store(checks[i].Now) // an old version would drop out of the bounded history
-		} else {
-			w.cached = local.Value{}
-		}
-	}
 }

@@ -30,12 +30,28 @@ func (t *Typed[K, V]) Load(ctx context.Context, key K, load func(context.Context
 	return v, err
 }
 
-// Refresh reloads key in the background if its entry is due for a refresh. It may be called only if
-// [kv.Map.IsLocal] is true.
-func (t *Typed[K, V]) Refresh(key K, load func(context.Context, K) (V, error), opts kv.WriteOptions) {
-	if t.Map.MayBeDue(key) {
-		t.loader.refresh(oneFunc[K, V](load), opts, []hit{fromKV(t.Map.Peek(key))})
+// LoadOrRefresh implements GetOrLoad for a map with RefreshAfter. It may be called only if [kv.Map.IsLocal] is true.
+func (t *Typed[K, V]) LoadOrRefresh(ctx context.Context, key K, load func(context.Context, K) (V, error),
+	opts kv.WriteOptions) (v V, err error) {
+	var due hit
+	if !t.get(key, &v, &due) {
+		return t.Load(ctx, key, load, opts)
 	}
+	if due.Found() {
+		t.loader.refresh(oneFunc[K, V](load), opts, []hit{due})
+	}
+	return v, nil
+}
+
+// get is [kv.Typed.Get], but misses a superseded entry. If the entry may be due for a refresh, it sets *due.
+func (t *Typed[K, V]) get(key K, v *V, due *hit) bool {
+	if t.loader.refreshAfter != 0 && t.Map.MayBeDue(key) {
+		*due = fromKV(t.Map.Peek(key))
+		if t.loader.isSuperseded(due.Entry) {
+			return false
+		}
+	}
+	return t.Map.Get(key, v)
 }
 
 // LoadMany implements GetOrLoadMany.
@@ -47,14 +63,15 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 		var missing []K
 		for _, key := range keys {
 			var v V
-			found := t.Map.Get(key, &v)
+			var due hit
+			found := t.get(key, &v, &due)
 			if !found {
 				missing = append(missing, key)
 				continue
 			}
 			values[key] = v
-			if t.loader.refreshAfter != 0 {
-				hits = append(hits, fromKV(t.Map.Peek(key)))
+			if due.Found() {
+				hits = append(hits, due)
 			}
 		}
 		t.loader.refresh(manyFunc[K, V](load), opts, hits)

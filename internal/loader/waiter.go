@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/cespare/xxhash/v2"
-
-	"github.com/inelpandzic/imdgo/internal/kv/local"
 )
 
 // A waiter represents one key that a request is waiting for.
@@ -14,7 +12,6 @@ type waiter struct {
 	hit
 	index   int // the key's index in the caller's slice
 	request *request
-	cached  local.Value
 	version uint64 // the version of the key's group when the request joined a running load; otherwise 0
 
 	// The outcome. It is set when the waiter leaves with a result.

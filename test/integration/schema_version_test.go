@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -371,13 +372,73 @@ func TestRemainingReleaseTakesOverTheEntries(t *testing.T) {
 			ok(t, s.Node("canary").Cache.Leave(ctx))
 			s.Stop("canary")
 			time.Sleep(5 * time.Second)
-			old.wantQueries(t, 1)
-			wantResults(t, entryOf(openOn[productV1](t, s, "n2", option), "k"), "{0} <nil>")
+			old.wantQueries(t, 0) // its shadow is still valid
+			cold := &release[productV1]{mapOf: openOn[productV1](t, s, "n2", option), wrap: old.wrap, row: old.row}
+			cold.wantQueries(t, 1)
+			wantResults(t, entryOf(old.mapOf, "k"), "{0} <nil>")
 		})
 	}
 }
 
-func TestShadowsAreFreedWhenTheOtherReleaseIsGone(t *testing.T) {
+func TestEndOfDeploymentCausesNoStampede(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
+		s.Start("old")
+		old, keys := openOn[int](t, s, "old", imdgo.SchemaVersion(1)), manyKeys("", 20)
+		ok(t, old.SetMany(ctx, valuesFor(keys, 0)))
+		all, db := openOnAll(t, s, imdgo.SchemaVersion(2)), countingSource{latency: queryTime}
+		time.Sleep(time.Second) // until all have registered their schema versions
+		readEverywhere := func(keys []string) {
+			var callers sync.WaitGroup
+			for _, m := range all {
+				for _, key := range keys {
+					callers.Go(func() {
+						_, err := m.GetOrLoad(ctx, key, db.load)
+						ok(t, err)
+					})
+				}
+			}
+			callers.Wait()
+		}
+		warm, cold := keys[:10], keys[10:]
+		readEverywhere(warm)
+		db.wantQueries(t, len(all)*len(warm))
+
+		s.Leave("old")
+		time.Sleep(12 * time.Second)
+		db.queries.Store(0)
+		readEverywhere(keys)
+		db.wantQueries(t, len(cold))
+	})
+}
+
+func TestReleasesDoNotWaitForEachOther(t *testing.T) {
+	t.Parallel()
+	checkSpecs(t, []spec{
+		{"another version", func(t *testing.T, s *fixture) { wantOwnLoad(t, s, imdgo.SchemaVersion(2)) }},
+		{"an added TagsFunc", func(t *testing.T, s *fixture) {
+			wantOwnLoad(t, s, imdgo.SchemaVersion(1), imdgo.TagsFunc(func(string, int) []string { return nil }))
+		}},
+	})
+}
+
+// wantOwnLoad checks that a map with the given options does not wait for a slow load of schema version 1.
+func wantOwnLoad(t *testing.T, s *fixture, opts ...imdgo.MapOption) {
+	old, next := openOn[int](t, s, "n1", imdgo.SchemaVersion(1)), openOn[int](t, s, "n2", opts...)
+	ok(t, old.Delete(ctx, "other"))
+	ok(t, next.Delete(ctx, "other"))
+	var slow sync.WaitGroup
+	defer slow.Wait()
+	slow.Go(func() {
+		_, err := old.GetOrLoad(ctx, "k", (&countingSource{latency: time.Second}).load)
+		ok(t, err)
+	})
+	time.Sleep(queryTime)
+	wantFasterThan(t, queryTime, func() { wantLoad(t, next, "k", loadsValue(7, nil), 7) })
+}
+
+func TestShadowsAreFreedWhenTheirEntriesAreGone(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 100_000
@@ -389,11 +450,10 @@ func TestShadowsAreFreedWhenTheOtherReleaseIsGone(t *testing.T) {
 		wantLoad(t, mapOn[string](t, c, "n1", "m"), "k", loadsValue(page, nil), page)
 		time.Sleep(11 * time.Second)
 		held := used() - before
-		ok(t, c.Node("n3").Cache.Leave(ctx))
-		c.Stop("n3")
+		ok(t, mapOn[int](t, c, "n3", "m").Delete(ctx, "k"))
 		time.Sleep(15 * time.Second)
 		if left := used() - before; held < size || left > size/2 {
-			t.Errorf("a shadow of %d bytes took %d bytes, and %d after the release had left", size, held, left)
+			t.Errorf("a shadow of %d bytes took %d bytes, and %d after its entry was deleted", size, held, left)
 		}
 	})
 }

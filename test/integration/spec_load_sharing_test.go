@@ -175,9 +175,9 @@ var sharedLoadSpecs = []spec{
 		s.WaitReady()
 		m := openOn[int](t, s, s.Leader().Name)
 		s.Isolate(s.Leader().Name)
-		for i := range 2 {
+		for range 2 {
 			start := time.Now()
-			wantLoad(t, m, "c", loadValue(i), i)
+			wantLoad(t, m, "c", loadValue(1), 1)
 			wantResults(t, result(s.partitioned || time.Since(start) < 3*queryTime), "true")
 		}
 	}},

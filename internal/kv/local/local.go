@@ -1,8 +1,9 @@
-// Package local caches loaded values on one node, without replicating them. It protects the data source
-// from repeated loads in the two cases in which a loaded value cannot be stored in the cluster:
-//   - During an outage, that is, while the node has no leader.
-//   - During a rolling upgrade, if another version of the application is still running and wrote the key's
-//     replicated entry with a different schema. The local value shadows that entry.
+// Package local caches loaded values on one node, without replicating them. It protects the data source from repeated
+// loads if the cluster cannot take a value: in an outage, during a snapshot, with a full budget, or under load. It also
+// holds shadows: values whose keys hold an entry that another release of the application has written.
+//
+// A value is valid only while neither its key nor its tags have changed since its load started. The cache applies this
+// node's own writes and invalidations. Each [Value] carries what its reader needs to check for those of other nodes.
 package local
 
 import (
@@ -20,75 +21,64 @@ import (
 )
 
 const (
-	// MaxTTL limits how long a value is served during an outage, when other nodes' invalidations do not
-	// arrive.
+	// MaxTTL limits how long a value other than a shadow is served, because other nodes' invalidations may not arrive.
 	MaxTTL = 10 * time.Second
 	// sweepInterval is the interval at which the memory of invalid entries is freed.
 	sweepInterval = MaxTTL
-	// entryOverhead is the memory that an entry uses in addition to its key and value, in bytes.
-	entryOverhead = 288
-	// taggedOverhead is the memory that a Tagged uses in addition to its tags, in bytes.
-	taggedOverhead = 48
+	// valueOverhead is the memory that a value uses in addition to its key, bytes and tags.
+	valueOverhead = 352
 )
 
-// Key identifies an entry.
+// Key identifies a value.
 type Key struct {
 	Map, Key string
 }
 
-// Map describes the map that loads or reads a value.
-type Map struct {
-	Name         string
-	Signature    any // comparable; a map finds only the values of maps with an equal one
-	MaxStaleness time.Duration
-	Schemas      Schemas
+// A Period identifies a span of time during which a node sees the changes of a Raft group without a gap, or sees none
+// of them.
+type Period struct {
+	DataID     uint64 // changes when the group loses all its entries
+	Installs   uint64 // changes when the node's replica is replaced, as by a snapshot
+	Outage     uint64 // the ID of the current outage, or 0
+	HasReplica bool
 }
 
-// Schemas knows which releases of the application are running.
-type Schemas interface {
-	// SchemaInUse reports whether a running process has the map open with a schema version.
-	SchemaInUse(version uint32) bool
+// A Shard is the part of a map in one Raft group.
+type Shard interface {
+	// IsReplaced reports whether this node's replica shows that a version of the entry under key is gone.
+	IsReplaced(key string, version uint64) bool
 }
 
-// Entry is a loaded value. It is valid either during one outage, or for as long as the replicated entry
-// that it shadows is unchanged.
-type Entry struct {
-	Bytes []byte
-	Map   *Map          // the map that loaded the value
-	Start node.Moment   // when the load started
-	TTL   time.Duration // 0 if the entry does not expire
-
-	Outage uint64 // ID of the outage during which the value is valid; 0 for a shadow
-	// Version and Schema are those of the shadowed entry before the load started. Every write and
-	// invalidation changes the version, whichever release makes it.
-	Version uint64
-	Schema  uint32
-
-	Tagged *Tagged // nil if the value has no tags
-}
-
-// Tagged holds the tags of an entry, and records up to which point they are known to be valid.
-type Tagged struct {
-	Tags     command.Tags
-	Sequence uint64        // last local sequence number at which the tags were known to be valid; guarded by Cache.mu
-	Version  atomic.Uint64 // last version of the key's Raft group at which the tags were known to be valid
-}
-
-// Value is the result of [Cache.Get]. The caller must not modify Bytes.
+// Value is a loaded value. Once it has been added to a cache, only [Value.Advance] may modify it.
 type Value struct {
-	Found bool
-	Bytes []byte
-	// Unchecked holds the value's tags if another node may have invalidated one of them, and is nil
-	// otherwise. The caller must check these tags before it uses the value.
-	Unchecked *Tagged
+	Bytes     []byte
+	Tags      command.Tags
+	Signature any           // of the map that loaded the value; comparable
+	Start     node.Moment   // when the load started
+	TTL       time.Duration // 0 if the value does not expire
+
+	Entry    uint64 // the version of the entry that the key held before the load; 0 if there was none
+	ShadowIn Shard  // the shard of that entry if the value is a shadow, and otherwise nil
+	Period   Period // in which the load started
+
+	// KeyVersion and TagsVersion are versions of the group up to which the key and the tags are known to be unchanged.
+	KeyVersion, TagsVersion atomic.Uint64
+
+	sequence uint64 // like TagsVersion, for this node's invalidations; guarded by Cache.mu
 }
 
-func (e Entry) cost(k Key) int64 {
-	bytes := entryOverhead + len(k.Key) + cap(e.Bytes)
-	if e.Tagged != nil {
-		bytes += taggedOverhead + cap(e.Tagged.Tags)
-	}
-	return int64(bytes)
+// IsShadow reports whether the value stands in for an entry of another release.
+func (v *Value) IsShadow() bool { return v.ShadowIn != nil }
+
+// Advance records that the key and the tags were unchanged at the given versions. A check from an old version would
+// eventually fail, because a group's history is exact only about the recent past.
+func (v *Value) Advance(keyVersion, tagsVersion uint64) {
+	v.KeyVersion.Store(max(v.KeyVersion.Load(), keyVersion)) // a race can only restore an earlier valid version
+	v.TagsVersion.Store(max(v.TagsVersion.Load(), tagsVersion))
+}
+
+func (v *Value) cost(k Key) int64 {
+	return int64(valueOverhead + len(k.Key) + cap(v.Bytes) + cap(v.Tags))
 }
 
 // Store is the owner of a Cache.
@@ -120,13 +110,15 @@ type Memory interface {
 // Cache is an LRU cache whose size is limited to [Store.MaxLocalBytes]. That limit shrinks as the
 // replicated entries grow. A Cache is safe for concurrent use.
 type Cache struct {
+	Superseded Superseded
+
 	store  Store
 	node   Node
 	memory Memory
 	bytes  atomic.Int64 // memory used by the entries; written with mu held
 
 	mu      sync.Mutex // guards the fields below
-	entries *simplelru.LRU[Key, Entry]
+	entries *simplelru.LRU[Key, *Value]
 	peakLen int         // the most entries that the current LRU has held; see compact
 	sweeper *time.Timer // calls sweep periodically while there are entries
 
@@ -144,8 +136,8 @@ func New(s Store, n Node, m Memory) *Cache {
 	return c
 }
 
-func (c *Cache) newLRU() *simplelru.LRU[Key, Entry] {
-	lru, _ := simplelru.NewLRU(math.MaxInt, func(k Key, e Entry) { c.account(-e.cost(k)) }) // fails only if size <= 0
+func (c *Cache) newLRU() *simplelru.LRU[Key, *Value] {
+	lru, _ := simplelru.NewLRU(math.MaxInt, func(k Key, v *Value) { c.account(-v.cost(k)) }) // fails only if size <= 0
 	return lru
 }
 
@@ -176,28 +168,20 @@ func (c *Cache) compact() {
 	c.entries = c.newLRU()
 	c.peakLen = old.Len()
 	for _, k := range old.Keys() {
-		e, _ := old.Peek(k)
-		c.entries.Add(k, e)
+		v, _ := old.Peek(k)
+		c.entries.Add(k, v)
 	}
 }
 
-// sweep removes the entries that have expired, and those that shadow an entry of a release that no longer
-// runs.
+// sweep removes the values that have expired, and the shadows of entries that are gone.
 func (c *Cache) sweep() {
-	type mapSchema struct {
-		m      *Map
-		schema uint32
-	}
-	running := make(map[mapSchema]bool)
+	stopped := c.store.Err() != nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, k := range c.entries.Keys() {
-		e, _ := c.entries.Peek(k)
-		r := mapSchema{e.Map, e.Schema}
-		if _, ok := running[r]; !ok {
-			running[r] = c.store.Err() == nil && e.Map.Schemas.SchemaInUse(e.Schema)
-		}
-		if c.expired(e) || (e.Outage == 0 && !running[r]) {
+		v, _ := c.entries.Peek(k)
+		isObsolete := v.IsShadow() && (stopped || v.ShadowIn.IsReplaced(k.Key, v.Entry))
+		if isObsolete || c.expired(v) {
 			c.entries.Remove(k)
 		}
 	}
@@ -207,34 +191,33 @@ func (c *Cache) sweep() {
 	}
 }
 
-func (c *Cache) expired(e Entry) bool { return e.TTL != 0 && c.node.Since(e.Start) >= e.TTL }
+func (c *Cache) expired(v *Value) bool { return v.TTL != 0 && c.node.Since(v.Start) >= v.TTL }
 
 func (c *Cache) account(bytes int64) {
 	c.bytes.Add(bytes)
 	c.memory.Reserve(bytes)
 }
 
-// Get returns the locally cached value for a key for which a lookup in m found no usable entry. contested is the
-// version of the key's entry if another release that is still running wrote it, and otherwise 0. outage is the ID of
-// the current outage of the key's Raft group, or 0 if there is none.
-func (c *Cache) Get(m *Map, key string, contested, outage uint64) Value {
-	if outage == 0 && contested == 0 {
-		return Value{}
+// IsEmpty reports whether the cache holds no values. It takes no lock.
+func (c *Cache) IsEmpty() bool { return c.bytes.Load() == 0 }
+
+// Get returns the unexpired value under k that a map with the given signature has loaded, or nil. The caller must check
+// that no other node has changed its key or tags.
+func (c *Cache) Get(k Key, signature any) *Value {
+	if c.IsEmpty() {
+		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e, ok := c.entries.Get(Key{m.Name, key})
-	switch {
-	case !ok || e.Map.Signature != m.Signature:
-		return Value{}
-	case c.expired(e) || c.isInvalidated(e.Tagged):
-		return Value{}
-	case e.Outage != 0:
-		return Value{e.Outage == outage && c.node.Since(e.Start) < m.MaxStaleness, e.Bytes, nil}
-	case contested != 0 && e.Version == contested:
-		return Value{true, e.Bytes, e.Tagged}
+	v, ok := c.entries.Get(k)
+	if !ok || v.Signature != signature {
+		return nil
 	}
-	return Value{}
+	if c.expired(v) || c.invalidations.First(v.Tags, v.sequence) != 0 {
+		return nil
+	}
+	v.sequence = max(v.sequence, c.sequence) // the history is bounded, so an old sequence number would drop out of it
+	return v
 }
 
 // InvalidateTags invalidates the values that carry one of the tags and whose load started before sequence,
@@ -257,41 +240,35 @@ func (c *Cache) FirstInvalidation(tags command.Tags, since uint64) uint64 {
 	return c.invalidations.First(tags, since)
 }
 
-// isInvalidated reports whether this node has invalidated one of the tags. t may be nil.
-func (c *Cache) isInvalidated(t *Tagged) bool {
-	if t == nil {
-		return false
-	}
-	if c.invalidations.First(t.Tags, t.Sequence) != 0 {
-		return true
-	}
-	t.Sequence = max(t.Sequence, c.sequence) // the history is bounded, so an old sequence number would drop out of it
-	return false
-}
-
-// Add adds an entry, unless it is larger than the cache. During an outage, the TTL is capped at [MaxTTL].
-func (c *Cache) Add(k Key, e Entry) {
-	if e.Outage != 0 && (e.TTL == 0 || e.TTL > MaxTTL) {
-		e.TTL = MaxTTL
-	}
+// Add adds a value whose load started at the given sequence number, and reports whether it did. It does not if the
+// value is larger than the cache, or if the key has one whose load started later.
+func (c *Cache) Add(k Key, v *Value, sequence uint64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.entries.Remove(k)
-	if e.cost(k) > c.store.MaxLocalBytes() {
-		return
+	if old, ok := c.entries.Peek(k); ok && old.Start.At.After(v.Start.At) {
+		return false
 	}
-	// During an outage, each Add postpones the sweep, so that a single sweep frees all entries afterwards.
-	if e.Outage != 0 || c.entries.Len() == 0 {
+	if v.cost(k) > c.store.MaxLocalBytes() {
+		c.entries.Remove(k)
+		return false
+	}
+	if c.entries.Len() == 0 {
 		c.sweeper.Reset(sweepInterval)
 	}
-	c.entries.Add(k, e)
+	v.sequence = sequence
+	c.account(v.cost(k)) // first, so that the cache does not seem empty while a value is replaced
+	c.entries.Remove(k)
+	c.entries.Add(k, v)
 	c.peakLen = max(c.peakLen, c.entries.Len())
-	c.account(e.cost(k))
 	c.evict()
+	return true
 }
 
 // Remove removes the entry under k, if any.
 func (c *Cache) Remove(k Key) {
+	if c.IsEmpty() {
+		return
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.entries.Remove(k)

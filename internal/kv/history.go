@@ -1,0 +1,86 @@
+package kv
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
+	"github.com/inelpandzic/imdgo/internal/lease"
+)
+
+// This file tells the loader whether a node-local value is still valid; see package local.
+
+// snapshotOutage is the [local.Period.Outage] of a node that waits for a snapshot of the metadata group. Such a node
+// reaches the leader, but can neither read what others store nor see its own writes applied.
+const snapshotOutage = math.MaxUint64
+
+// Period returns the current period of the shard's Raft group on this node.
+func (s *Shard) Period() local.Period {
+	p := local.Period{DataID: s.Group.DataID(), Outage: s.Outage()}
+	if s.Err == nil {
+		s.backend.describeReplica(&p)
+	}
+	return p
+}
+
+func (b *replicatedBackend) describeReplica(p *local.Period) {
+	p.HasReplica = true
+	p.Installs = b.store.node.MetadataState().Installs()
+	if p.Outage == 0 && b.store.node.AwaitsSnapshot() {
+		p.Outage = snapshotOutage
+	}
+}
+
+func (b *partitionBackend) describeReplica(p *local.Period) {
+	p.HasReplica = b.part.HasReplica()
+	p.Installs = b.part.State.Installs()
+}
+
+func (b *replicatedBackend) readsLocally() bool { return true }
+func (b *partitionBackend) readsLocally() bool  { return b.part.IsCurrent() }
+
+// A History tells when keys last changed and whether tags were invalidated; see [Shard.Changes] and
+// [Shard.CheckTags].
+type History interface {
+	Changes(ctx context.Context, timeout time.Duration, keys []string) lease.Result
+	CheckTags(ctx context.Context, timeout time.Duration, checks []*TagCheck)
+}
+
+// History returns a history that includes every change that reads on this node may have seen. That is the local
+// replica's, unless it is missing or lags behind those reads, and the leader can be asked instead.
+func (s *Shard) History() History {
+	if s.Err == nil && s.backend.readsLocally() {
+		return replicaHistory{s.Table}
+	}
+	if p := s.Period(); p.HasReplica && p.Outage != 0 {
+		return replicaHistory{s.Table}
+	}
+	return s
+}
+
+// replicaHistory is the [History] of a local replica.
+type replicaHistory struct{ table *fsm.Table }
+
+func (h replicaHistory) Changes(_ context.Context, _ time.Duration, keys []string) lease.Result {
+	return lease.Changes(keys, h.table.Key)
+}
+
+func (h replicaHistory) CheckTags(_ context.Context, _ time.Duration, checks []*TagCheck) {
+	for _, c := range checks {
+		c.First, c.Now = h.table.FirstInvalidation(c.Tags, c.Since)
+		if c.Now < c.Since { // the replica has applied nothing since then
+			c.First = 0
+		}
+	}
+}
+
+// IsReplaced reports whether this node's replica shows that a version of the entry under key is gone.
+func (s *Shard) IsReplaced(key string, version uint64) bool {
+	if s.Err != nil || !s.backend.readsLocally() {
+		return false
+	}
+	_, v := s.Table.Lookup(s.Target.Type, key)
+	return v == nil || v.Version() != version
+}
