@@ -223,8 +223,8 @@ func (copyOnRead) applyMap(s *kv.MapOptions) error {
 // the loaded value on this node until the entry changes, for at most the value's TTL. Both releases
 // therefore get hits, and an invalidation from either reaches both. Such a value is not refreshed in the
 // background: it expires after [RefreshAfter], and the next caller waits for the load, or gets its error.
-// When one release is gone, the other replaces its entries as it loads them. Two maps with different
-// versions in one process behave like two releases.
+// When one release is gone, the other replaces the entries for which a node has no such value. Two maps with
+// different versions in one process behave like two releases.
 type SchemaVersion uint32
 
 func (v SchemaVersion) applyMap(s *kv.MapOptions) error {
@@ -376,9 +376,13 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 //
 // After any other error, or a panic, the entry stays until it expires, and the node logs the event
 // refresh_failed. Later requests try again with exponential backoff, for the cluster as a whole: the
-// delay doubles from one second up to the duration, and jitter shortens it by up to half. A node that
-// has had no leader for a second starts no refreshes. The load function's context is canceled when the
-// entry expires, but not before the duration of [WithTimeout].
+// delay doubles from one second up to the duration, and jitter shortens it by up to half. The load function's
+// context is canceled when the entry expires, but not before the duration of [WithTimeout]. A node runs at most
+// 256 refreshes per map.
+//
+// A node that has had no leader for a second refreshes for itself, at most once a second per key, and keeps the value
+// for up to 10 s. So does a node whose refreshed value the cluster cannot take. From then on, its GetOrLoad treats the
+// old entry as missing.
 type RefreshAfter time.Duration
 
 func (d RefreshAfter) applyMap(s *kv.MapOptions) error {
