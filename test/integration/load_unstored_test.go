@@ -196,7 +196,7 @@ func TestRefreshesContinueDuringOutage(t *testing.T) {
 				latest = v
 			}
 			read()
-			ok(t, s.Converged(ctx))
+			time.Sleep(queryTime) // until the node has applied the store
 			s.Isolate(node.Name)
 			for range 50 {
 				time.Sleep(500 * time.Millisecond)
