@@ -42,19 +42,14 @@ func (f *fetch) store(_ int, b *batch) error {
 	for i, c := range b.calls {
 		r := &c.loaded
 		absent[i] = !r.found && r.err == nil
-		cacheable := r.found && r.err == nil && r.TTL != command.Remove
-		if cacheable {
-			err := f.table.CheckValue(r.Value)
-			f.recordStoreError(1, err)
-			cacheable = err == nil
-		}
+		cacheable := f.checkCacheable(r)
 		isContested := b.hasShadows || f.schema.IsContested(c.Entry)
 		switch {
 		case cacheable && isContested && outage == 0:
 			shadows = append(shadows, c)
 		case cacheable:
 			values = append(values, c)
-		case isContested || !f.shouldDeleteOld(r):
+		case isContested || !f.shouldDeleteOld(r): // whatever the key holds stays
 		case c.Found() && mayWrite:
 			f.dropLocal(c)
 			r.TTL = command.Remove
@@ -105,6 +100,16 @@ func (f *fetch) store(_ int, b *batch) error {
 		f.backgroundBytes.Add(-memory)
 	}
 	return nil
+}
+
+// checkCacheable reports whether r holds a value to cache. It records an error if the value is invalid.
+func (f *fetch) checkCacheable(r *result) bool {
+	if !r.found || r.err != nil || r.TTL == command.Remove {
+		return false
+	}
+	err := f.table.CheckValue(r.Value)
+	f.recordStoreError(1, err)
+	return err == nil
 }
 
 // sizeOf returns the approximate encoded size of the calls' loaded values.
