@@ -56,7 +56,7 @@ func (f *fetch) newLocalValue(c *call, maxTTL time.Duration) *local.Value {
 }
 
 // addLocal adds v to the node-local cache, unless it cannot be decoded, or this node has written the key since c was
-// created. It reports whether it did.
+// created, or may have: [Group.Forget] no longer finds a call that is done. It reports whether it added v.
 func (f *fetch) addLocal(c *call, v *local.Value) bool {
 	if f.plan.Validate(v.Bytes) != nil {
 		return false
@@ -64,7 +64,7 @@ func (f *fetch) addLocal(c *call, v *local.Value) bool {
 	g := f.group
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return !c.superseded && g.local.Add(f.key(c.Key), v, c.sequence)
+	return !c.superseded && c.state != done && g.local.Add(f.key(c.Key), v, c.sequence)
 }
 
 // dropLocal removes the node-local value of a call's key.

@@ -81,6 +81,18 @@ func TestRefusedValueIsDroppedByAnyChangeSinceItsLoadStarted(t *testing.T) {
 	}
 }
 
+// The call has ended by the time that the node writes the key, and the store fails after that.
+func TestLateRefusalDoesNotRestoreDroppedValue(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		f.shard.inject(faults{storeDelay: time.Second, storeErr: errs.ErrSkipped})
+		loadRefused(f, "old", nothing)
+		sleep(maxStoreWait)
+		f.group.Forget("m", "k")
+		sleep(time.Second)
+		loadRefused(f, "new", nothing)
+	})
+}
+
 func TestRefusedValueIsNotOlderThanMaxStaleness(t *testing.T) {
 	forEachRefusal(t, func(f *fixture) {
 		loadRefused(f, "old", nothing)
