@@ -143,8 +143,8 @@ func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
 
 // Invalidate removes cached copies of data that has changed at its source. See [Map.Invalidate].
 // Partitions retry independently, so one that is unavailable delays only its own keys, and
-// invalidations keep their order only within a partition. A node that is joining the cluster sends the removals
-// once it has learned of the partitions.
+// invalidations keep their order only within a partition. A node that is joining the cluster, or has missed the
+// move of a partition, sends the removals once it has caught up.
 func (m *PartitionedMap[K, V]) Invalidate(ctx context.Context, keys ...K) error {
 	return m.kv.Invalidate(guard.Context(ctx), m.typed.Keys(keys))
 }

@@ -245,3 +245,50 @@ func TestPendingProductTagsLogNobodyOut(t *testing.T) {
 		wantResults(t, result(sessions.Len()), "100")
 	})
 }
+
+// A node that falls behind knows the partitions, so its removals for both kinds of maps overtake its snapshot.
+func TestNodeThatCatchesUpSendsItsInvalidations(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(64<<20)))
+		all := openOnAll(t, s, imdgo.TTL(time.Hour))
+		leader, n := s.Leader(), s.Followers()[0]
+		keys := []string{"a", "b", "c"}
+		ok(t, handleOn(all, leader).SetMany(ctx, valuesFor(keys, 1)))
+		bulk := open[int, string](t, leader.Cache, "bulk")
+		s.Isolate(n.Name) // too briefly for its partitions to move
+		for i := range 400 {
+			ok(t, bulk.Set(ctx, i, strings.Repeat("x", 60<<10)))
+		}
+		s.Heal()
+		s.Net().DelayOneWay(leader.Name, n.Name, 100*time.Millisecond) // limits a connection to 2.5 MiB/s
+		time.Sleep(3 * time.Second)
+		for _, key := range keys {
+			ok(t, handleOn(all, n).Invalidate(ctx, key))
+			wantResults(t, readLatest(handleOn(all, leader), key), "nothing")
+		}
+		if open[int, string](t, n.Cache, "bulk").Len() == bulk.Len() {
+			t.Error("the snapshot arrived too early for this test")
+		}
+	})
+}
+
+func TestTagsAreNotPendingForThePartitionsOfALostCluster(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, openPartitioned[int](t, c.Node("n1").Cache, "m").Set(ctx, "opens the partitions", 1))
+		c.WaitReady()
+		c.Kill("n1")
+		c.Kill("n2")
+		survivor := c.Node("n3")
+		invalidateTags(t, survivor, "during the outage")
+		c.Start("n1")
+		c.Start("n2")
+		imdgotest.Eventually(t, 2*time.Minute, func() error { return wantNonePending(survivor) })
+		invalidateTags(t, survivor, "afterwards")
+		wantResults(t, result(pendingCount(survivor)), "0")
+	})
+}
