@@ -119,7 +119,7 @@ func (b *partitionBackend) lookupLocally(ctx context.Context, key string) (group
 
 // track returns an empty Tracking, because the leader tracks the keys that it has leased.
 func (b *partitionBackend) track(key string) (fsm.Tracking, uint64) {
-	return fsm.Tracking{}, max(b.table.Key(key).Now, 1) // version 0 would be valid in any cluster
+	return fsm.Tracking{}, max(b.table.Key(key).Now, UnknownVersion)
 }
 
 func (b *partitionBackend) changes(ctx context.Context, timeout time.Duration, keys []string) (r lease.Result) {

@@ -14,6 +14,11 @@ import (
 	"github.com/inelpandzic/imdgo/internal/lease"
 )
 
+// UnknownVersion is the version that [Shard.Track] returns for a partition if this node has applied none. It precedes
+// the first version of every cluster, so a write that is conditional on it fails. Version 0 would be valid in any
+// cluster.
+const UnknownVersion = 1
+
 // Track starts recording changes to key, and returns the version that this node has applied. For an
 // untracked key, [Shard.Changes] returns only an upper bound on the version of its last change.
 func (s *Shard) Track(key string) (fsm.Tracking, uint64) { return s.backend.track(key) }

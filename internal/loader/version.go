@@ -3,6 +3,7 @@ package loader
 import (
 	"context"
 
+	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/lease"
 )
 
@@ -65,9 +66,15 @@ func (f *fetch) recordTagsVersion(calls []*call) {
 	}
 	applied := f.group.replica.Version()
 	for _, c := range calls {
-		c.tagsVersion = applied
-		if !f.replicated {
-			c.tagsVersion = c.baseVersion.Load()
+		switch base := c.baseVersion.Load(); {
+		case f.replicated:
+			c.tagsVersion = applied
+		case base == kv.UnknownVersion:
+			// A new partition has no version yet, so its whole history counts. The version of the key still ties
+			// the store to this cluster.
+			c.tagsVersion = 0
+		default:
+			c.tagsVersion = base
 		}
 	}
 }

@@ -145,6 +145,31 @@ func TestEntriesWith1024Tags(t *testing.T) {
 	})
 }
 
+// The first load creates the partitions, whose leaders grant its leases before they have committed a version.
+func TestFirstLoadOfNewPartitionsIsCheckedByTag(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct{ invalidated, loads string }{{"", "40"}, {"ada", "80"}} {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 5)
+			slowLinks(c, 5*time.Millisecond)
+			m, loads := openPartitioned[int](t, c.Followers()[0].Cache, "m", tagsFromKey), 0
+			load := func(_ context.Context, keys []string) (map[string]int, error) {
+				if tt.invalidated != "" && loads == 0 {
+					invalidateTags(t, c.Leader(), tt.invalidated)
+				}
+				loads += len(keys)
+				return valuesFor(keys, 1), nil
+			}
+			for range 2 {
+				_, err := m.GetOrLoadMany(ctx, manyKeys("ada/", 40), load)
+				ok(t, err)
+				time.Sleep(time.Second)
+			}
+			wantResults(t, result(loads), tt.loads)
+		})
+	}
+}
+
 func TestInvalidTagsAreRejected(t *testing.T) {
 	t.Parallel()
 	tags := [][]string{{"a", ""}, {strings.Repeat("t", 256)}, manyKeys("", 1025),
