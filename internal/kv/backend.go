@@ -39,8 +39,8 @@ type backend interface {
 	changes(ctx context.Context, timeout time.Duration, keys []string) lease.Result
 	// barrier waits until changes includes all acknowledged writes; see [Shard.LatestChanges].
 	barrier(ctx context.Context, eventual bool) error
-	// describeReplica sets the fields of p that depend on this node's replica.
-	describeReplica(p *local.Period)
+	// period implements [Shard.Period].
+	period() local.Period
 	// readsLocally reports whether this node's replica serves eventual lookups.
 	readsLocally() bool
 	// checkTags implements [Shard.CheckTags].

@@ -18,24 +18,28 @@ const snapshotOutage = math.MaxUint64
 
 // Period returns the current period of the shard's Raft group on this node.
 func (s *Shard) Period() local.Period {
-	p := local.Period{DataID: s.Group.DataID(), Outage: s.Outage()}
-	if s.Err == nil {
-		s.backend.describeReplica(&p)
+	p := s.backend.period()
+	if s.Err != nil { // a placeholder lasts until the metadata group tells where the entries are
+		p.HasReplica = false
 	}
 	return p
 }
 
-func (b *replicatedBackend) describeReplica(p *local.Period) {
-	p.HasReplica = true
-	p.Installs = b.store.node.MetadataState().Installs()
-	if p.Outage == 0 && b.store.node.AwaitsSnapshot() {
+// metadataPeriod returns the current period of the metadata group on this node.
+func (s *Store) metadataPeriod() local.Period {
+	n := s.node
+	p := local.Period{DataID: n.DataID(), Installs: n.MetadataState().Installs(), Outage: n.Outage(), HasReplica: true}
+	if p.Outage == 0 && n.AwaitsSnapshot() {
 		p.Outage = snapshotOutage
 	}
+	return p
 }
 
-func (b *partitionBackend) describeReplica(p *local.Period) {
-	p.HasReplica = b.part.HasReplica()
-	p.Installs = b.part.State.Installs()
+func (b *replicatedBackend) period() local.Period { return b.store.metadataPeriod() }
+
+func (b *partitionBackend) period() local.Period {
+	p := b.part
+	return local.Period{DataID: p.DataID(), Installs: p.State.Installs(), Outage: p.Outage(), HasReplica: p.HasReplica()}
 }
 
 func (b *replicatedBackend) readsLocally() bool { return true }

@@ -21,7 +21,7 @@ func (m *Map) Route(ctx context.Context, deadline time.Time) ([]*Shard, error) {
 	err := m.Store.Err()
 	if shards == nil && err == nil {
 		err = errs.ErrNoLeader
-		if m.Store.node.Outage() == 0 {
+		if m.Store.metadataPeriod().Outage == 0 {
 			ctx, cancel := context.WithDeadline(ctx, deadline)
 			defer cancel()
 			shards, err = m.Shards(ctx)

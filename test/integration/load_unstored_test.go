@@ -153,13 +153,13 @@ func TestSkippedValuesStayLocal(t *testing.T) {
 
 func TestNodeThatReceivesSnapshotIsLocalCache(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := filledCluster(t)
-		onLeader := mapOn[int](t, c, c.Leader().Name, "m")
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.Cluster = filledCluster(t)
+		onLeader := openOn[int](t, s, s.Leader().Name)
 		ok(t, onLeader.Set(ctx, "stored", 100))
-		c.Net().LimitBandwidth("n4", gigabit, 1<<20)
-		joiner := c.Start("n4")
-		m, db := mapOn[int](t, c, "n4", "m"), new(countingSource)
+		s.Net().LimitBandwidth("n4", gigabit, 1<<20)
+		joiner := s.Start("n4")
+		m, db := openOn[int](t, s, "n4"), new(countingSource)
 		time.Sleep(1500 * time.Millisecond)
 		wantFasterThan(t, 0, func() {
 			for range 3 {
