@@ -129,10 +129,10 @@ func (r remover) submit(ctx context.Context, g raftGroup, isPartition bool, remo
 	return errs.ErrUnknownOutcome
 }
 
-// measureRemovals returns the approximate size of an Invalidate in bytes, and its number of elements.
+// measureRemovals returns the approximate size of an Invalidate in bytes, and its number of removals and keys.
 func measureRemovals(removals []invalidation.Removal) (size, elements int) {
 	for _, removal := range removals {
-		elements += 1 + len(removal.Keys) + len(removal.Tags)
+		elements += 1 + len(removal.Keys)
 		size += len(removal.Map.Name) + len(removal.Tags)*(1+command.TagSize)
 		for _, key := range removal.Keys {
 			size += keySize(key)

@@ -35,12 +35,17 @@ func (op *Op) Removals() iter.Seq2[int, *Op] {
 func readRemovals(c *codec.Reader, op *Op) {
 	op.Count = c.Count("number of removals", 2)
 	op.list = c.Rest
-	elements := 0
+	elements := op.Count
+	tags := 0
 	var removal Op
 	for n := op.Count; n > 0 && c.Err == nil; n-- {
 		readRemoval(c, &removal)
-		elements += 1 + removal.Count
-		if elements > MaxElements {
+		if removal.Kind == DeleteTagged {
+			tags += removal.Count
+		} else {
+			elements += removal.Count
+		}
+		if elements > MaxElements || tags > MaxInvalidatedTags {
 			c.Fail("number of elements")
 		}
 	}

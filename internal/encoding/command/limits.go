@@ -13,11 +13,14 @@ const (
 	MaxKey = 64 << 10
 	// MaxName is the maximum length of a map's name, in bytes.
 	MaxName = 255
-	// MaxElements is the maximum number of pairs in a SetMany, of keys in a Delete, and of removals, keys and
-	// tags together in an Invalidate. Applying an operation blocks all other writes, and should take at most
+	// MaxElements is the maximum number of pairs in a SetMany, of keys in a Delete, and of removals and keys
+	// together in an Invalidate. Applying an operation blocks all other writes, and should take at most
 	// 250 ms. BenchmarkLargestOperation measures a median of 50 ms and a maximum of 115 ms, with three nodes in
 	// one process on two cores, and three times that if other processes compete for the cores.
 	MaxElements = 25_000
+	// MaxInvalidatedTags is the maximum number of tags in a DeleteTagged, and in an Invalidate. A node can merge the
+	// repeats among its pending tags only as long as the distinct ones fit into one operation.
+	MaxInvalidatedTags = 50_000
 	// MaxContent is the maximum total size of an operation's keys, values and tags, in bytes. A value of this
 	// size blocks other writes about as long as MaxElements entries do. Tags take longer, because each is indexed.
 	MaxContent = 16<<20 + MaxKey

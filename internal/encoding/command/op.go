@@ -151,7 +151,11 @@ func (k Kind) configures() bool {
 // escape to the heap.
 func readList(c *codec.Reader, op *Op, minSize int) {
 	op.Count = c.Count("number of elements", minSize)
-	if op.Count > MaxElements {
+	limit := MaxElements
+	if op.Kind == DeleteTagged {
+		limit = MaxInvalidatedTags
+	}
+	if op.Count > limit {
 		c.Fail("number of elements")
 	}
 	op.list = c.Rest

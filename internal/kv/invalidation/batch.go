@@ -212,7 +212,7 @@ func (p *part) dropLists(match func(Map) bool) {
 }
 
 // A size is an upper bound on the size of an operation.
-type size struct{ items, bytes int }
+type size struct{ elements, tags, bytes int }
 
 const (
 	// maxBatchBytes limits an operation even if the cluster accepts more, so that it arrives within the timeout of
@@ -225,25 +225,30 @@ const (
 )
 
 func maxBatchSize(maxOperation int) size {
-	return size{command.MaxElements, min(maxOperation, maxBatchBytes)}
+	return size{command.MaxElements, command.MaxInvalidatedTags, min(maxOperation, maxBatchBytes)}
 }
 
 // size returns the size of p, a part of b.
 func (b *batch) size(p *part) (s size) {
 	for _, l := range p.lists {
-		s.items += 1 + len(l.keys)
+		s.elements += 1 + len(l.keys)
 		s.bytes += removalOverhead + len(l.m.Name) + keyOverhead*len(l.keys) + l.keyBytes
 	}
 	if p.scope != noTags {
-		s.items++
+		s.elements++
 		s.bytes += removalOverhead
 	}
 	if p.scope == listedTags {
-		s.items += len(b.tags.hashes)
+		s.tags = len(b.tags.hashes)
 		s.bytes += (1 + command.TagSize) * len(b.tags.hashes)
 	}
 	return s
 }
 
-func (s size) plus(other size) size    { return size{s.items + other.items, s.bytes + other.bytes} }
-func (s size) exceeds(limit size) bool { return s.items > limit.items || s.bytes > limit.bytes }
+func (s size) plus(other size) size {
+	return size{s.elements + other.elements, s.tags + other.tags, s.bytes + other.bytes}
+}
+
+func (s size) exceeds(limit size) bool {
+	return s.elements > limit.elements || s.tags > limit.tags || s.bytes > limit.bytes
+}

@@ -3,6 +3,7 @@ package invalidation_test
 import (
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
@@ -102,6 +103,24 @@ func TestTagIsStoredOnceForAllPartitions(t *testing.T) {
 		n.wantPending(count, 0)
 		if n.hasLogged("invalidations_overflowed") || n.reserved.Load() < 8*count {
 			t.Errorf("the tags have overflowed, or reserve too little: %d bytes", n.reserved.Load())
+		}
+	})
+}
+
+func TestRepeatedTagsDoNotOverflow(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.limit.Store(64 << 20 / 64)
+		n.startOutage(metadata)
+		tags := make([]uint64, 30_000)
+		for i := range tags {
+			tags[i] = uint64(i)
+		}
+		for range 10 {
+			n.addTags(tags...)
+			time.Sleep(timeout)
+		}
+		if pending, _ := n.Pending(); pending != len(tags) || n.hasLogged("invalidations_overflowed") {
+			t.Errorf("%d tags are pending, want %d without an overflow", pending, len(tags))
 		}
 	})
 }
