@@ -80,11 +80,12 @@ func (f *fetch) supersede(c *call) {
 // isSuperseded reports whether e is due for a refresh, and older than a value that this node has kept for its key.
 // GetOrLoad treats such an entry as missing, even after that value is gone.
 func (l *loader) isSuperseded(e group.Entry) bool {
-	if l.refreshAfter == 0 || !e.Found() {
+	superseded := &l.group.local.Superseded
+	if l.refreshAfter == 0 || superseded.IsEmpty() || !l.table.IsDue(e) { // most hits must take no lock
 		return false
 	}
-	start, ok := l.group.local.Superseded.Latest(l.key(e.Key))
-	return ok && l.table.IsDue(e) && l.table.Age(e) > l.group.host.Since(start)
+	start, ok := superseded.Latest(l.key(e.Key))
+	return ok && l.table.Age(e) > l.group.host.Since(start)
 }
 
 // A candidate is a node-local value whose key and tags have yet to be checked.

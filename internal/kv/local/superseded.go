@@ -58,11 +58,11 @@ func (g *generations) rotate() {
 	g.current = make(map[uint64]node.Moment)
 }
 
+// IsEmpty reports whether nothing has been added. It takes no lock.
+func (s *Superseded) IsEmpty() bool { return !s.inUse.Load() }
+
 // Latest returns a moment no earlier than any that was added for a key. It reports false if there is none.
 func (s *Superseded) Latest(k Key) (start node.Moment, ok bool) {
-	if !s.inUse.Load() {
-		return start, false
-	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if g := s.maps[k.Map]; g != nil {
