@@ -30,7 +30,7 @@ func TestGoldenBatch(t *testing.T) {
 			command.Skipped}))
 	golden.Bytes(t, "limits", fmt.Appendln(nil, command.MaxKey, command.MaxName, command.MaxElements, command.MaxOp,
 		command.MaxBatch, command.MaxVictims, command.MaxEntry, command.MaxWindow, command.MaxTimeout, command.MaxTime,
-		uint64(command.MaxVersion), command.MaxTags))
+		uint64(command.MaxVersion), command.MaxTags, command.MaxInvalidatedTags))
 }
 
 // A later release may encode operations differently, so the leader checks the protocol version first.
