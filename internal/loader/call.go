@@ -84,8 +84,11 @@ func (c *call) startedAfter(sequence uint64) bool {
 	return c.state == starting || (c.state > starting && c.sequence > sequence)
 }
 
-// ownerHasLeft reports whether the caller whose function c runs no longer waits for the key.
-func (c *call) ownerHasLeft() bool { return c.owner != nil && c.owner.hasLeft }
+// ownerHasLeft reports whether the caller whose function c runs no longer waits for the key, or is a nested request
+// that has outlived its own caller.
+func (c *call) ownerHasLeft() bool {
+	return c.owner != nil && (c.owner.hasLeft || c.owner.request.isOrphan)
+}
 
 // A keyState holds the calls for one key on this node, and the callers that wait for the key.
 type keyState struct {
@@ -128,7 +131,11 @@ func (k *keyState) loads(l *loader) (loads []*call) {
 // hasRoomFor reports whether w may start a load. Stale loads do not count, because w cannot use their values.
 func (k *keyState) hasRoomFor(w *waiter) bool {
 	loads := slices.DeleteFunc(k.loads(w.request.loader), w.isStale)
-	return len(loads) < maxLoads || !slices.ContainsFunc(loads[1:], func(c *call) bool { return !c.ownerHasLeft() })
+	if len(loads) < maxLoads {
+		return true
+	}
+	isNeeded := func(c *call) bool { return !c.ownerHasLeft() }
+	return !slices.ContainsFunc(loads[1:], isNeeded) && !w.isInCycle()
 }
 
 // replacedBy returns the loads to drop in favor of c, which is about to load. Those are the newest whose owners have

@@ -88,6 +88,15 @@ func (f *fetch) wakeCallers() {
 	}
 }
 
+func (f *fetch) wakeNested() {
+	for r := range f.nested {
+		r.wake()
+	}
+}
+
+// hasOwner reports whether the caller whose function f runs still waits for it, and is no orphan.
+func (f *fetch) hasOwner() bool { return f.callers[f.owner] > 0 && !f.owner.isOrphan }
+
 func (f *fetch) addNested(r *request) {
 	if f.nested == nil {
 		f.nested = make(map[*request]struct{})

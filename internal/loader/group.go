@@ -192,7 +192,7 @@ func (g *Group) isAwaited(calls []*call) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.ContainsFunc(calls, func(c *call) bool {
-		hasNoAlternative := !c.ownerHasLeft() || len(c.keyState.calls) == 1
+		hasNoAlternative := c.owner == nil || !c.owner.hasLeft || len(c.keyState.calls) == 1
 		return c.state < storing && c.numWaiters > 0 && hasNoAlternative
 	})
 }
@@ -354,6 +354,9 @@ func (g *Group) detach(w *waiter, c *call) {
 	f.callers[w.request]--
 	if f.callers[w.request] == 0 {
 		delete(f.callers, w.request)
+		if w.request == f.owner {
+			f.wakeNested()
+		}
 	}
 	if len(f.callers) == 0 && !f.isRefresh {
 		g.abandon(f)

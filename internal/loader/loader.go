@@ -107,6 +107,7 @@ type request struct {
 
 	// Guarded by Group.mu.
 	isLoading bool   // its function is running
+	isOrphan  bool   // it is nested, and the caller whose function made it has left
 	retryHash uint64 // of the keys for which another caller's load has failed; 0 if there are none
 }
 

@@ -101,6 +101,28 @@ func TestNestedCallWaitsForClusterAThirdOfOuterCallersTime(t *testing.T) {
 	})
 }
 
+// The function that has made the nested call keeps running, but for nobody.
+func TestNestedLoadIsReplacedOnceOuterCallerHasLeft(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		f.get("price")
+		first := f.wantQuery("price")
+		outer := f.getWithin(4*quarter, "page")
+		f.getNested(f.wantQuery("page"), "item")
+		nested := f.getNested(f.wantQuery("item"), "price")
+		second := f.wantQueryAfter(3*quarter, "price")
+
+		c := f.getWithin(quarter/2, "price")
+		sleep(quarter/2 - 1)
+		f.wantNoQuery()
+		outer.cancel()
+		f.wantRunning(first)
+		f.wantCanceled(second)
+		f.wantQuery("price").reply("v")
+		c.want("v")
+		nested.want("v")
+	})
+}
+
 func TestContextThatOutlivesItsLoadIsNotNested(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.shard.setLease("k", loadingElsewhere)
@@ -142,11 +164,13 @@ func TestCycleOfLoadsEnds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runBothKinds(t, func(f *fixture) {
 				source.f = f
-				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-				defer cancel()
-				err := f.getOrLoadInto(ctx, nil, []string{"a"}, source)
-				if !errors.Is(err, errs.ErrTimeout) {
-					f.t.Errorf("got error %v, want a timeout", err)
+				for _, key := range []string{"a", "a", "b", "a"} { // the later callers replace loads
+					ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+					err := f.getOrLoadInto(ctx, nil, []string{key}, source)
+					cancel()
+					if !errors.Is(err, errs.ErrTimeout) {
+						f.t.Errorf("got error %v, want a timeout", err)
+					}
 				}
 				sleep(cacheTimeout)
 				f.group.mu.Lock()

@@ -74,6 +74,7 @@ func (g *Group) step(r *request, waiters []*waiter) progress {
 	defer g.mu.Unlock()
 	now := time.Now()
 	r.updateTimes(waiters)
+	r.updateOrphan(waiters)
 	p := progress{waiting: waiters[:0], nextStep: earlier(r.timesOutAt(), now.Add(g.timeout)), responseDue: never}
 	for _, w := range waiters {
 		collected := w.collect(now)
@@ -111,6 +112,23 @@ func (r *request) updateTimes(waiters []*waiter) {
 	for _, w := range waiters {
 		for _, c := range w.calls {
 			c.fetch.hurryNested(r.schedule)
+		}
+	}
+}
+
+// updateOrphan notices that the caller whose function made r has left. r keeps waiting, but other callers may now
+// replace its loads, and those of the requests nested in them. The caller holds Group.mu.
+func (r *request) updateOrphan(waiters []*waiter) {
+	if r.outer == nil || r.isOrphan || r.outer.hasOwner() {
+		return
+	}
+	r.isOrphan = true
+	for _, w := range waiters {
+		for _, c := range w.calls {
+			if c.owner == w {
+				c.keyState.wake()
+				c.fetch.wakeNested()
+			}
 		}
 	}
 }

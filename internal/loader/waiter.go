@@ -50,6 +50,18 @@ func (w *waiter) predates(c *call) bool {
 	return c.owner != nil && w.hasLoad() && !slices.ContainsFunc(w.calls, isShared)
 }
 
+// isInCycle reports whether w is nested in a load of its own key. If it replaced a load, so would the next turn of
+// the cycle, without end.
+func (w *waiter) isInCycle() bool {
+	hasKey := func(c *call) bool { return c.keyState.key == w.keyState.key }
+	for r := w.request; r != nil && r.outer != nil; r = r.outer.owner {
+		if slices.ContainsFunc(r.outer.calls, hasKey) {
+			return true
+		}
+	}
+	return false
+}
+
 // hasLoad reports whether w waits for a load on this node.
 func (w *waiter) hasLoad() bool {
 	return slices.ContainsFunc(w.calls, func(c *call) bool { return c.state >= starting })
