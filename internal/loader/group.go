@@ -145,6 +145,9 @@ func (g *Group) startLoad(f *fetch, batches []*batch) (dropped []*batch, ok bool
 		replaced = append(replaced, c.keyState.replacedBy(c)...)
 	}
 	g.replace(replaced, f)
+	if f.owner != nil { // its nested requests may start before it has accounted for this wait
+		f.owner.allowance.total.spend(f.responseDue)
+	}
 	f.loadStart = now.At
 	g.loading[f] = struct{}{}
 	f.setOwnerLoading(true)

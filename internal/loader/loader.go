@@ -123,7 +123,7 @@ func (l *loader) getOrLoad(callerCtx context.Context, keys []kv.Key, src source,
 	now := time.Now()
 	r := request{job: job{loader: l, source: src, opts: opts}, ctx: ctx, sequence: l.group.sequence.Load()}
 	r.timing = l.group.newTiming(ctx, callerCtx, now)
-	r.allowance = allowance{left: r.deadline.Sub(now) / 3, perResponse: l.maxResponseTimeout()}
+	r.allowance.init(r.deadline.Sub(now), l.maxResponseTimeout(), r.outerBudget)
 	if l.refreshAfter == 0 {
 		r.values = callerCtx
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/lease"
 )
 
 // getNested makes a call from within the load function that runs q.
@@ -98,6 +99,57 @@ func TestNestedCallWaitsForClusterAThirdOfOuterCallersTime(t *testing.T) {
 		f.shard.inject(faults{unresponsive: true})
 		f.getNested(f.wantQuery("page"), "price")
 		f.wantQueryAfter(third, "price")
+	})
+}
+
+func TestNestedCallsShareTheThirdOfOuterCaller(t *testing.T) {
+	const total = 450 * time.Millisecond
+	run(t, func(f *fixture) {
+		f.shard.inject(faults{unresponsive: true, storeDelay: time.Second})
+		start := time.Now()
+		outer := f.getWithin(total, "page")
+		page := f.wantQueryAfter(lease.Timeout, "page")
+		item := f.getNested(page, "item")
+		q := f.wantQueryAfter(total/3-lease.Timeout, "item")
+		for _, key := range []string{"a", "b", "c"} {
+			c := f.getNested(q, key)
+			f.wantQueryAfter((total-time.Since(start))/100, key).reply("v")
+			c.want("v")
+		}
+		q.reply("v")
+		item.want("v")
+		page.reply("v")
+		outer.want("v")
+	})
+}
+
+func TestConcurrentNestedCallsSpendTheirWaitOnce(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.getWithin(4*quarter, "page")
+		page := f.wantQuery("page")
+		f.shard.inject(faults{unresponsive: true})
+		for _, key := range []string{"a", "b", "c", "d"} {
+			f.getNested(page, key)
+		}
+		sleep(lease.Timeout)
+		for range 4 {
+			<-f.queries
+		}
+		f.getNested(page, "e")
+		f.wantQueryAfter(lease.Timeout, "e")
+	})
+}
+
+func TestNestedCallDoesNotWaitForStoreUntilOuterDeadline(t *testing.T) {
+	const left = 30 * time.Millisecond
+	runBothKinds(t, func(f *fixture) {
+		f.shard.inject(faults{storeDelay: time.Second})
+		f.getWithin(4*quarter, "page")
+		c := f.getNested(f.wantQuery("page"), "price")
+		sleep(4*quarter - left)
+		f.wantQuery("price").reply("v")
+		sleep(left / 3)
+		c.want("v")
 	})
 }
 

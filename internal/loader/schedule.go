@@ -57,7 +57,8 @@ type outerKey struct{ group *Group }
 type timing struct {
 	own         schedule // by the caller's deadline, or else by the cache's timeout
 	hasDeadline bool
-	outer       *fetch // whose function made the request; nil unless it is nested
+	outer       *fetch  // whose function made the request; nil unless it is nested
+	outerBudget *budget // that of the caller whose function made the request, unless it had left
 	// minExpiry is when the request times out if no outer caller allows more. Deeper requests inherit it, so that a
 	// cycle of loads cannot keep itself alive.
 	minExpiry time.Time
@@ -90,6 +91,9 @@ func (g *Group) nest(t *timing, outer *fetch, now time.Time) {
 		return
 	}
 	t.outer = outer
+	if outer.hasOwner() {
+		t.outerBudget = outer.owner.allowance.total
+	}
 	t.minExpiry = later(t.own.deadline, now.Add(g.timeout))
 	if outer.owner != nil && outer.owner.outer != nil {
 		t.minExpiry = outer.owner.minExpiry

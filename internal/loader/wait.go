@@ -240,7 +240,11 @@ func (r *request) confirm(all []joinedLoad) {
 // has won, its value becomes the outcome.
 func (r *request) awaitStores(waiters []*waiter, timer *time.Timer) {
 	defer r.allowance.spend(time.Now())
-	timer.Reset(r.allowance.left)
+	timeout := min(r.allowance.left, r.allowance.total.remaining())
+	if r.outer != nil { // unlike r, its outer callers fail if it returns at their deadline
+		timeout = min(timeout, time.Until(r.deadline)/3)
+	}
+	timer.Reset(timeout)
 stores:
 	for _, w := range waiters {
 		select {
