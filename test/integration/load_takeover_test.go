@@ -133,6 +133,63 @@ func TestNestedCallTakesTheTimesOfItsOuterCaller(t *testing.T) {
 	})
 }
 
+// The functions of the pages keep waiting for the price after their callers have left.
+func TestTwoHangingNestedQueriesFailTwoCalls(t *testing.T) {
+	t.Parallel()
+	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+		for _, page := range []string{"home", "offers"} {
+			_, err := m[0].GetOrLoad(ctxWithin(time.Second), page, reading(m[0], "price", new(hangingSource).load))
+			wantErr(t, err, imdgo.ErrTimeout)
+		}
+		page := reading(m[0], "price", new(countingSource).load)
+		wantResults(t, result(m[0].GetOrLoad(ctxWithin(time.Second), "offers", page)), "1 <nil>")
+	})
+}
+
+// The source is healthy, and the ten queries take half of the caller's time.
+func TestManyNestedCallsWhileTheLeaderIsLost(t *testing.T) {
+	testtier.Standard(t)
+	runOnAllNodes(t, "", func(t *testing.T, s *fixture, m [3]mapOf[int]) {
+		follower := handleOn(m, s.Followers()[0])
+		s.Isolate(s.Leader().Name)
+		defer s.Heal()
+		db := countingSource{latency: 20 * time.Millisecond}
+		_, err := follower.GetOrLoad(ctxWithin(400*time.Millisecond), "page",
+			func(ctx context.Context, _ string) (int, error) {
+				for i := range 10 {
+					_, err := follower.GetOrLoad(ctx, fmt.Sprint("price", i), db.load)
+					if err != nil {
+						return 0, err
+					}
+				}
+				return 1, nil
+			})
+		ok(t, err)
+	})
+}
+
+// The second query is the hedge. The others start at three quarters, on the first node and on the third.
+func TestSlowSourceCausesNoStampede(t *testing.T) {
+	testtier.Standard(t)
+	for latency, queries := range map[time.Duration]int{600 * time.Millisecond: 2, 900 * time.Millisecond: 4} {
+		runOnAllNodes(t, latency.String(), func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+			db := countingSource{latency: latency}
+			var callers sync.WaitGroup
+			for i := range 150 {
+				callers.Go(func() {
+					_, err := m[i%3].GetOrLoad(ctxWithin(time.Second), "k", db.load)
+					if err != nil {
+						t.Errorf("call %d: %v", i, err)
+					}
+				})
+				time.Sleep(10 * time.Millisecond)
+			}
+			callers.Wait()
+			db.wantQueries(t, queries)
+		})
+	}
+}
+
 func TestKeyThatNobodyIsLoadingGoesToAWaiter(t *testing.T) {
 	t.Parallel()
 	// Another node is loading the root, so the function of the batch receives only the child, and looks the root up.
