@@ -214,6 +214,21 @@ func TestInvalidateTagsAcceptsAnyNumber(t *testing.T) {
 	}, tagsFromKey)
 }
 
+// The tags exceed the memory for failing groups, and the budget of the partitions' logs.
+func TestManyTagsDoNotOverflowInAHealthyCluster(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20)))
+		sessions := openPartitioned[int](t, c.Leader().Cache, "sessions", imdgo.NoEviction, tagsFromKey)
+		ok(t, sessions.Set(ctx, "ada/token", 1))
+		follower := c.Followers()[0]
+		invalidateTags(t, follower, manyKeys("product ", 200_000)...)
+		imdgotest.Eventually(t, time.Minute, func() error { return wantNonePending(follower) })
+		wantResults(t, result(sessions.Get(ctx, "ada/token")), "1 <nil>")
+	})
+}
+
 // No session carries one of the tags, so none may be lost to an overflow.
 func TestPendingProductTagsLogNobodyOut(t *testing.T) {
 	testtier.Standard(t)

@@ -218,14 +218,23 @@ const (
 	// maxBatchBytes limits an operation even if the cluster accepts more, so that it arrives within the timeout of
 	// an attempt on a slow link.
 	maxBatchBytes = 512 << 10
+	// maxBatchTags limits the tags of an operation while no group is failing. All partitions receive them at the
+	// same time, and their logs share one budget. If those had to wait for memory, the attempts would fail.
+	maxBatchTags = 4 * chunkItems
 	// removalOverhead is the size of an encoded removal without its map's name and its keys or tags, in bytes.
 	removalOverhead = 20
 	// keyOverhead is the size of a key's length prefix, in bytes.
 	keyOverhead = 3
 )
 
-func maxBatchSize(maxOperation int) size {
-	return size{command.MaxElements, command.MaxInvalidatedTags, min(maxOperation, maxBatchBytes)}
+// batchSize returns the limit of one operation. It is higher if a group is failing, so that more repeats can be
+// merged. The caller holds mu.
+func (q *Queue) batchSize() size {
+	limit := size{command.MaxElements, maxBatchTags, min(q.maxOperation, maxBatchBytes)}
+	if slices.ContainsFunc(q.cursors, func(c *cursor) bool { return c.failing }) {
+		limit.tags = command.MaxInvalidatedTags
+	}
+	return limit
 }
 
 // size returns the size of p, a part of b.

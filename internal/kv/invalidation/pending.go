@@ -103,6 +103,7 @@ func (q *Queue) newAttempt(c *cursor, sent uint64) *attempt {
 		return nil
 	}
 	a := &attempt{cursor: c, widened: c.widened}
+	limit := q.batchSize()
 	var total size
 	for _, b := range q.batches {
 		p := b.parts[c.slot()]
@@ -110,7 +111,7 @@ func (q *Queue) newAttempt(c *cursor, sent uint64) *attempt {
 			continue
 		}
 		total = total.plus(b.size(p))
-		if len(a.batches) > 0 && total.exceeds(q.batchSize) {
+		if len(a.batches) > 0 && total.exceeds(limit) {
 			break
 		}
 		a.batches = append(a.batches, b)

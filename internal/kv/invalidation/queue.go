@@ -54,13 +54,13 @@ type Queue struct {
 	reservedBytes atomic.Int64                // the memory of the failing groups; written with mu held
 	drained       wait.Signal                 // broadcast when no batch is left
 
-	mu        sync.RWMutex // guards the fields below, the batches, the cursors, and the errors of tickets
-	batches   []*batch
-	cursors   []*cursor            // by slot
-	sequence  uint64               // the number of the last call
-	batchSize size                 // the limit of one operation
-	waiters   map[*Ticket]struct{} // the callers that would report a rejection
-	closed    bool
+	mu           sync.RWMutex // guards the fields below, the batches, the cursors, and the errors of tickets
+	batches      []*batch
+	cursors      []*cursor            // by slot
+	sequence     uint64               // the number of the last call
+	maxOperation int                  // [Cluster.MaxOperation] at the last call
+	waiters      map[*Ticket]struct{} // the callers that would report a rejection
+	closed       bool
 
 	flushOnce sync.Once
 	flushErr  error
@@ -159,7 +159,7 @@ func (q *Queue) enqueue(t *Ticket, maxOperation int, build func(stamp) []*batch)
 		return errs.ErrClosed
 	}
 	q.followPartitions()
-	q.batchSize = maxBatchSize(maxOperation)
+	q.maxOperation = maxOperation
 	q.sequence++
 	added := build(stamp{first: q.sequence, last: q.sequence, since: time.Now()})
 	for slot, c := range q.cursors {
@@ -185,11 +185,12 @@ func (q *Queue) newBatch() *batch {
 
 // compact drops the empty batches from index i on, and merges the neighbors that allow it. The caller holds mu.
 func (q *Queue) compact(i int) {
+	limit := q.batchSize()
 	kept := q.batches[:i]
 	for _, b := range q.batches[i:] {
 		switch {
 		case b.isEmpty():
-		case len(kept) > 0 && kept[len(kept)-1].canMerge(b, q.batchSize):
+		case len(kept) > 0 && kept[len(kept)-1].canMerge(b, limit):
 			kept[len(kept)-1].merge(b)
 		default:
 			kept = append(kept, b)
