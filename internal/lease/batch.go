@@ -39,7 +39,8 @@ func (b *batch) accepts(keys, bytes int) bool {
 
 // submit calls add to append a request for keys to the current batch, and returns that batch.
 func (c *Client) submit(keys []string, add func(*batchRequest)) *batch {
-	if r := c.group.Replica(); r != nil && r.IsLeader() { // a local call gains nothing from batching
+	// A local call gains nothing from batching, unless it must wait for the replica: its caller could not give up.
+	if r := c.group.Replica(); r != nil && r.IsLeader() && r.HasApplied(c.seenIndex(r)) {
 		b := new(batch)
 		add(&b.request)
 		b.request.requestHeader = requestHeader{c.group.Number(), c.seenIndex(r)}
