@@ -28,6 +28,7 @@ type plan struct {
 	Jumps         bool          // clocks may jump ahead, which shortens TTLs
 	Length        time.Duration // how long faults are injected
 	DataLoss      bool          // the cluster occasionally loses all entries
+	MixedReleases bool          // each simulated process runs a random release
 	FaultFilter   string        // selects faults by a substring of their names; empty selects a random subset
 }
 
@@ -51,7 +52,17 @@ func newPlan(seed uint64, workloads []string) plan {
 	if !slices.ContainsFunc(p.Workloads, needsFastLinks) && r.IntN(2) == 0 {
 		p.Bandwidth = 2 << 20 << r.IntN(2)
 	}
+	p.MixedReleases = r.IntN(3) == 0
 	return p
+}
+
+// releases returns a function that picks the release of each process.
+func (p plan) releases() func() call.Release {
+	if !p.MixedReleases {
+		return func() call.Release { return call.Release{} }
+	}
+	r := rand.New(rand.NewPCG(p.Seed, 2))
+	return func() call.Release { return call.Releases[r.IntN(len(call.Releases))] }
 }
 
 // needsFastLinks reports whether a workload's own writes would fill a limited link, or whether it verifies expiry

@@ -57,6 +57,7 @@ func simulateOnce(t *testing.T, p plan) (r report) {
 		Sync:      p.DiskLatency,
 		Jumps:     p.Jumps,
 		DataLoss:  p.DataLoss,
+		Release:   p.releases(),
 		Log:       slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}),
 	}
 	if p.Durable {

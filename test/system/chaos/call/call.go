@@ -43,6 +43,8 @@ const (
 	Invalidate
 	Pending        // counts the node's pending invalidations
 	InvalidateTags // Keys holds the tags
+	InvalidateAll  // Keys lists the keys in use, for the checker
+	Rewrite        // an Update that changes only the padding of an existing value
 )
 
 var kindNames = []string{
@@ -69,6 +71,8 @@ var kindNames = []string{
 	GetMany:         "GetMany",
 	Invalidate:      "Invalidate",
 	InvalidateTags:  "InvalidateTags",
+	InvalidateAll:   "InvalidateAll",
+	Rewrite:         "Update",
 	Pending:         "PendingInvalidations",
 }
 
@@ -86,10 +90,11 @@ type Call struct {
 	Consistency
 	// Delay is how long a database query takes, how long a watcher is stalled, or how long a snapshot pauses
 	// after each entry.
-	Delay   time.Duration
-	Timeout time.Duration
-	Abort   bool   // Update's callback returns an error, so the call only reads
-	Member  string // address of the member that Transfer makes the leader
+	Delay    time.Duration
+	Timeout  time.Duration
+	Canceled bool   // the call's context is already canceled
+	Abort    bool   // Update's callback returns an error, so the call only reads
+	Member   string // address of the member that Transfer makes the leader
 }
 
 // Consistency is the consistency level of a read. The zero value is a local read.
@@ -137,8 +142,8 @@ type Result struct {
 	Stored    bool // a conditional write was applied
 	Values    map[string]int64
 	Loaded    bool    // the call ran its own load function
-	Queries   []Query // database queries for this map on this node that no earlier result has reported
-	Pending   int     // the node's pending invalidations after Invalidate, InvalidateTags or Pending
+	Queries   []Query // queries on this node, for this map or its source, that no earlier result has reported
+	Pending   int     // the node's pending invalidations after an invalidation or Pending
 	UpdateIDs []int64 // for Update on Tallies: IDs of the latest updates that Value includes, newest first
 	Batches   []Batch // for Watch
 	Bookmark  string
@@ -146,6 +151,7 @@ type Result struct {
 	Healthy   bool     // for Members: all members are healthy, and hold all replicas of every partition
 	Node      Node     // for Inspect
 	Process   int      // number of the process that served the call; starts at 1, and grows with each restart
+	Release   Release  // the release that this process runs
 	Paused    bool     // the node's process was paused during the call or just before
 	Halted    bool     // a failpoint may have blocked the call in the middle of a read
 }
@@ -168,6 +174,7 @@ type Value struct {
 
 // anyMap is a replicated or partitioned map.
 type anyMap interface {
+	updater[Value]
 	GetEntry(ctx context.Context, key string, opts ...imdgo.ReadOption) (imdgo.Entry[Value], error)
 	GetOrLoad(ctx context.Context, key string, load func(context.Context, string) (Value, error),
 		opts ...imdgo.WriteOption) (Value, error)
@@ -180,12 +187,15 @@ type anyMap interface {
 		opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
 	Delete(ctx context.Context, keys ...string) error
 	Invalidate(ctx context.Context, keys ...string) error
+	InvalidateAll(ctx context.Context) error
 	Clear(ctx context.Context) error
 	DeleteIfVersion(ctx context.Context, key string, old imdgo.Version) (bool, error)
 }
 
 // Caller makes calls on one node.
 type Caller struct {
+	Release Release // must not change after the first call
+
 	cache    *imdgo.Cache
 	maps     sync.Map // open maps, by name
 	watchers sync.Map // *watcher, by the Call.Value of its Watch calls
@@ -199,6 +209,10 @@ func NewCaller(cache *imdgo.Cache) *Caller { return &Caller{cache: cache} }
 func (c *Caller) Do(req *Call) (res Result) {
 	ctx, cancel := context.WithTimeout(context.Background(), req.Timeout)
 	defer cancel()
+	if req.Canceled {
+		cancel()
+	}
+	res.Release = c.Release
 	err := c.do(ctx, req, &res)
 	switch {
 	case err == nil:
@@ -282,6 +296,11 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 	case Invalidate:
 		err = m.Invalidate(ctx, req.Keys...)
 		res.Pending = c.cache.Stats().PendingInvalidations
+	case InvalidateAll:
+		err = m.InvalidateAll(ctx)
+		res.Pending = c.cache.Stats().PendingInvalidations
+	case Rewrite:
+		return rewrite(ctx, m, req.Keys[0])
 	case Watch:
 		return c.watch(m.(*imdgo.Map[string, Value]), req, res)
 	}

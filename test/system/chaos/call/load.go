@@ -19,32 +19,55 @@ func DatabaseVersion() int64 { return time.Now().UnixNano() }
 // Query is one run of a load function. Queries are reported separately from calls, because refreshes, and
 // loads that outlive their callers, belong to no call.
 type Query struct {
+	Map     string
 	Keys    []string
 	Version int64         // the database version when the query started
 	Delay   time.Duration // how long the query takes
+	Earlier int           // the earlier queries for its first key that were still running on its node, and not canceled
 }
 
 // database is one node's connection to the fake database.
 type database struct {
 	mu         sync.Mutex
 	unreported map[string][]Query // queries that no Result has reported yet, by map name
+	running    []runningQuery
 }
 
-// query reads the current version, and returns it after req.Delay.
-func (d *database) query(ctx context.Context, req *Call, keys ...string) (Value, error) {
-	version := DatabaseVersion()
+type runningQuery struct {
+	Query
+	ctx context.Context
+}
+
+// query reads the current version for keys of the named map, and returns it after delay.
+func (d *database) query(ctx context.Context, name string, keys []string, delay time.Duration) (int64, error) {
+	q := Query{Map: name, Keys: slices.Clone(keys), Version: DatabaseVersion(), Delay: delay}
+	end := d.start(ctx, q)
+	defer end()
+	select {
+	case <-time.After(delay):
+		return q.Version, nil
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
+}
+
+// start records a query, which runs until ctx is done or end is called.
+func (d *database) start(ctx context.Context, q Query) (end func()) {
 	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.running = slices.DeleteFunc(d.running, func(r runningQuery) bool { return r.ctx.Err() != nil })
+	for _, r := range d.running {
+		if r.Map == q.Map && slices.Contains(r.Keys, q.Keys[0]) {
+			q.Earlier++
+		}
+	}
+	ctx, end = context.WithCancel(ctx)
+	d.running = append(d.running, runningQuery{q, ctx})
 	if d.unreported == nil {
 		d.unreported = map[string][]Query{}
 	}
-	d.unreported[req.Map] = append(d.unreported[req.Map], Query{slices.Clone(keys), version, req.Delay})
-	d.mu.Unlock()
-	select {
-	case <-time.After(req.Delay):
-		return Value{N: version, Padding: make([]byte, req.Size)}, nil
-	case <-ctx.Done():
-		return Value{}, ctx.Err()
-	}
+	d.unreported[q.Map] = append(d.unreported[q.Map], q)
+	return end
 }
 
 // takeQueries returns the queries of a map that have started since the previous call.
@@ -55,33 +78,76 @@ func (d *database) takeQueries(name string) []Query {
 	return d.unreported[name]
 }
 
-// load calls GetOrLoad or GetOrLoadMany.
+// load calls GetOrLoad or GetOrLoadMany, and reports the queries.
 func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) error {
 	var loaded atomic.Bool // the function may run after the call has returned
-	defer func() {
-		res.Loaded = loaded.Load()
-		res.Queries = c.database.takeQueries(req.Map)
-	}()
-	if req.Kind == Load {
-		v, err := m.GetOrLoad(ctx, req.Keys[0], func(ctx context.Context, key string) (Value, error) {
-			loaded.Store(true)
-			return c.database.query(ctx, req, key)
-		})
-		res.Value = v.N
-		return err
-	}
-	loadMany := func(ctx context.Context, missing []string) (map[string]Value, error) {
+	values, err := getOrLoad(ctx, m, req, func(ctx context.Context, keys []string) (map[string]Value, error) {
 		loaded.Store(true)
-		v, err := c.database.query(ctx, req, missing...)
-		values := map[string]Value{}
-		for _, key := range missing {
-			values[key] = v
-		}
-		return values, err
+		return c.build(ctx, req, keys)
+	})
+	if req.Kind == Load {
+		res.Value = values[req.Keys[0]].N
+	} else {
+		res.setValues(values)
 	}
-	values, err := m.GetOrLoadMany(ctx, req.Keys, loadMany)
-	res.setValues(values)
+	res.Loaded = loaded.Load()
+	res.Queries = c.database.takeQueries(req.Map)
+	if source, ok := SourceOf(req.Map); ok {
+		res.Queries = append(res.Queries, c.database.takeQueries(source)...)
+	}
 	return err
+}
+
+// getOrLoad calls GetOrLoad or GetOrLoadMany, depending on req.Kind.
+func getOrLoad(ctx context.Context, m anyMap, req *Call,
+	load func(context.Context, []string) (map[string]Value, error)) (map[string]Value, error) {
+	if req.Kind == LoadMany {
+		return m.GetOrLoadMany(ctx, req.Keys, load)
+	}
+	v, err := m.GetOrLoad(ctx, req.Keys[0], func(ctx context.Context, key string) (Value, error) {
+		values, err := load(ctx, []string{key})
+		return values[key], err
+	})
+	return map[string]Value{req.Keys[0]: v}, err
+}
+
+// build is the load function of req.
+func (c *Caller) build(ctx context.Context, req *Call, keys []string) (map[string]Value, error) {
+	if source, ok := SourceOf(req.Map); ok {
+		return c.buildPages(ctx, req.Map, &Call{Kind: req.Kind, Map: source, Keys: keys, Delay: req.Delay})
+	}
+	version, err := c.database.query(ctx, req.Map, keys, req.Delay)
+	values := map[string]Value{}
+	for _, key := range keys {
+		values[key] = Value{N: version, Padding: make([]byte, req.Size)}
+	}
+	return values, err
+}
+
+// buildPages builds pages of the named map from an instant query, and from the result of a nested call. A page
+// has the older of their versions.
+//
+// In a partitioned map, a page has the version of its own query: partitions apply invalidations independently, so
+// nothing is guaranteed about its source.
+func (c *Caller) buildPages(ctx context.Context, name string, nested *Call) (map[string]Value, error) {
+	version := DatabaseVersion()
+	end := c.database.start(ctx, Query{Map: name, Keys: slices.Clone(nested.Keys), Version: version})
+	defer end()
+	source, err := open[Value, anyMap](c, nested.Map)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := getOrLoad(ctx, source, nested, func(ctx context.Context, keys []string) (map[string]Value, error) {
+		return c.build(ctx, nested, keys)
+	})
+	pages := map[string]Value{}
+	for key, row := range rows {
+		pages[key] = Value{N: min(version, row.N)}
+		if IsPartitioned(name) {
+			pages[key] = Value{N: version}
+		}
+	}
+	return pages, err
 }
 
 // getMany calls GetMany, whose signature depends on the kind of the map.

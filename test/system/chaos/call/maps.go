@@ -27,8 +27,10 @@ const (
 	BoundedRows = "bounded rows"
 	// RefreshedRows is Rows with the option RefreshAfter.
 	RefreshedRows = "refreshed rows"
-	// Tagged is the name prefix of maps whose entries are tagged with the rows that [RowsOf] returns for
-	// their keys. In the name of a partitioned map, it comes after the prefix Partitioned.
+	// Pages caches values that are built from the entry of [Rows] with the same key; see [SourceOf].
+	Pages = "pages"
+	// Tagged is the name prefix of maps whose entries are tagged by [TagsOf]. In the name of a partitioned map,
+	// it comes after the prefix Partitioned.
 	Tagged = "tagged "
 )
 
@@ -40,9 +42,9 @@ const (
 	refreshedTTL = time.Second
 	// MaxStaleness is the value of [imdgo.MaxStaleness] for the map [BoundedRows].
 	MaxStaleness = time.Second
-	// RowTTL and rowRefreshAfter are the TTL and the refresh interval of the map [RefreshedRows].
-	RowTTL          = 3 * time.Second
-	rowRefreshAfter = 300 * time.Millisecond
+	// rowTTL and RowRefreshAfter are the TTL and the refresh interval of the map [RefreshedRows].
+	rowTTL          = 3 * time.Second
+	RowRefreshAfter = 300 * time.Millisecond
 )
 
 // IsPartitioned reports whether the named map is partitioned.
@@ -53,14 +55,47 @@ func hasOwnTTL(name string) bool {
 	return strings.HasSuffix(name, Idle) || strings.HasSuffix(name, Refreshed)
 }
 
-// RowsOf returns the rows from which the value of a key is built, such as 1 and 2 for the key "1+2".
-func RowsOf(key string) []string { return strings.Split(key, "+") }
+// CachesRows reports whether the named map holds rows or pages. Its options then depend on the [Release].
+func CachesRows(name string) bool {
+	return strings.HasSuffix(name, Rows) || strings.HasSuffix(name, Pages)
+}
 
-func mapOptions(name string) []imdgo.MapOption {
-	name = strings.TrimPrefix(name, Partitioned)
-	if base, ok := strings.CutPrefix(name, Tagged); ok {
-		return append(mapOptions(base), imdgo.TagsFunc(func(key string, _ Value) []string { return RowsOf(key) }))
+// SourceOf returns the map that the load function of the named map reads, if that is a map of pages.
+func SourceOf(name string) (source string, ok bool) {
+	prefix, ok := strings.CutSuffix(name, Pages)
+	return prefix + Rows, ok
+}
+
+// TagsOf returns the tags of an entry of a map with the prefix [Tagged]. Except for a page, those are the rows
+// from which its value is built, such as 1 and 2 for the key "1+2".
+func TagsOf(name, key string) []string {
+	if strings.HasSuffix(name, Pages) {
+		return []string{name + " " + key} // only this page has the tag, so its source is invalidated separately
 	}
+	return strings.Split(key, "+")
+}
+
+// mapOptions returns the options with which the release opens the named map.
+func (r Release) mapOptions(name string) []imdgo.MapOption {
+	base, tagged := strings.CutPrefix(strings.TrimPrefix(name, Partitioned), Tagged)
+	opts := baseOptions(base)
+	if !CachesRows(name) {
+		return opts
+	}
+	if tagged && !r.Untagged {
+		opts = append(opts, imdgo.TagsFunc(func(key string, _ Value) []string { return TagsOf(name, key) }))
+	}
+	if r.Schema != 0 {
+		opts = append(opts, imdgo.SchemaVersion(r.Schema))
+	}
+	if r.TTL != 0 {
+		opts = append(opts, imdgo.TTL(r.TTL))
+	}
+	return opts
+}
+
+// baseOptions returns the options of a map whose name has no prefix.
+func baseOptions(name string) []imdgo.MapOption {
 	switch name {
 	case Evictable:
 		return []imdgo.MapOption{imdgo.S3FIFO}
@@ -71,7 +106,7 @@ func mapOptions(name string) []imdgo.MapOption {
 	case BoundedRows:
 		return []imdgo.MapOption{imdgo.NoEviction, imdgo.MaxStaleness(MaxStaleness)}
 	case RefreshedRows:
-		return []imdgo.MapOption{imdgo.NoEviction, imdgo.TTL(RowTTL), imdgo.RefreshAfter(rowRefreshAfter)}
+		return []imdgo.MapOption{imdgo.NoEviction, imdgo.TTL(rowTTL), imdgo.RefreshAfter(RowRefreshAfter)}
 	}
 	return []imdgo.MapOption{imdgo.NoEviction}
 }
@@ -83,9 +118,9 @@ func open[V, M any](c *Caller, name string) (zero M, err error) {
 		return m.(M), nil
 	}
 	if IsPartitioned(name) {
-		m, err = imdgo.OpenPartitionedMap[string, V](c.cache, name, mapOptions(name)...)
+		m, err = imdgo.OpenPartitionedMap[string, V](c.cache, name, c.Release.mapOptions(name)...)
 	} else {
-		m, err = imdgo.OpenMap[string, V](c.cache, name, mapOptions(name)...)
+		m, err = imdgo.OpenMap[string, V](c.cache, name, c.Release.mapOptions(name)...)
 	}
 	if err != nil {
 		return zero, err

@@ -66,3 +66,14 @@ func change[V any](ctx context.Context, m updater[V], req *Call, next func(V) V)
 	}
 	return v, err
 }
+
+// rewrite writes an entry again, with the same database version.
+func rewrite(ctx context.Context, m updater[Value], key string) error {
+	_, err := m.Update(ctx, key, func(old Value, found bool) (Value, error) {
+		if !found {
+			return old, imdgo.ErrNotFound
+		}
+		return Value{N: old.N, Padding: make([]byte, len(old.Padding)+1)}, nil
+	})
+	return err
+}

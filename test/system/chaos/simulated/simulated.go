@@ -24,13 +24,14 @@ import (
 // Config describes a cluster.
 type Config struct {
 	Nodes     int
-	Budget    int64         // per node, in bytes
-	Latency   time.Duration // one-way network latency
-	Bandwidth int           // per node and direction, in bytes per second; 0 is unlimited
-	Sync      time.Duration // how long a disk takes to store entries
-	Jumps     bool          // clocks may jump
-	Dir       string        // the parent of the data directories; if empty, the nodes have none
-	DataLoss  bool          // the workload tolerates the loss of all entries
+	Budget    int64               // per node, in bytes
+	Latency   time.Duration       // one-way network latency
+	Bandwidth int                 // per node and direction, in bytes per second; 0 is unlimited
+	Sync      time.Duration       // how long a disk takes to store entries
+	Jumps     bool                // clocks may jump
+	Dir       string              // the parent of the data directories; if empty, the nodes have none
+	DataLoss  bool                // the workload tolerates the loss of all entries
+	Release   func() call.Release // returns the release of the next process
 	Log       slog.Handler
 }
 
@@ -119,7 +120,9 @@ func (c *Cluster) Start(node string) {
 	defer c.mu.Unlock()
 	c.started[node]++
 	c.clocks[clock] = node
-	c.running[node] = &process{number: c.started[node], cache: cache, caller: call.NewCaller(cache)}
+	caller := call.NewCaller(cache)
+	caller.Release = c.cfg.Release()
+	c.running[node] = &process{number: c.started[node], cache: cache, caller: caller}
 }
 
 // Address implements [faults.Cluster].

@@ -12,7 +12,8 @@ import (
 
 // invalidations uses the cache as most services do: GetOrLoad in front of a database, and Invalidate
 // after each commit. See [call.DatabaseVersion] for the database. The maps are plain, bounded by MaxStaleness,
-// or refreshed. On one node, some queries hang.
+// refreshed, or built from another map. Some queries hang. In some runs, the processes differ in the options of
+// these maps; see [call.Release].
 //
 // staleness.go checks safety: no lookup returns a value that an invalidation rules out. progress.go
 // checks that calls return in time, that the database gets no more queries than necessary, and that nothing
@@ -24,6 +25,10 @@ type invalidations struct {
 const (
 	// maxQueryTime is the maximum duration of a query to a healthy database.
 	maxQueryTime = 30 * time.Millisecond
+	// hungTimeout is the longest timeout of a call whose query hangs. It is less than three quarters of minTimeout.
+	hungTimeout = 100 * time.Millisecond
+	// lastHungKey is the key whose loads hang after the last fault and the last invalidation.
+	lastHungKey = "hung last"
 	// maxPendingTime is how long invalidations may stay pending once all nodes are ready.
 	maxPendingTime = 30 * time.Second
 	// maxPropagation is how long other nodes may serve a value after its removal, in a healthy cluster.
@@ -31,7 +36,7 @@ const (
 )
 
 var (
-	rowMaps = []string{call.Rows, call.BoundedRows, call.RefreshedRows}
+	rowMaps = []string{call.Rows, call.BoundedRows, call.RefreshedRows, call.Pages}
 	rowKeys = []string{"0", "1", "2", "3", "4", "5"}
 )
 
@@ -72,19 +77,23 @@ func (w *invalidations) anyRow(c *Client, kind call.Kind) call.Call {
 // commit changes rows and invalidates them. It then looks them up on the same node, and on any node.
 func (w *invalidations) commit(c *Client) {
 	for c.Next() && c.pause(c.upTo(100*time.Millisecond)) {
-		req := w.anyRow(c, call.Invalidate)
+		lookup := w.anyRow(c, call.Read)
+		lookup.Timeout = minTimeout
+		keys := lookup.Keys
 		if c.IntN(8) == 0 {
-			req.Keys = w.keys()
+			keys = w.keys()
 		}
-		lookup := call.Call{Map: req.Map, Keys: req.Keys[:1], Timeout: 200 * time.Millisecond}
-		if w.tagged && c.IntN(8) != 0 {
-			req = invalidateRowsOf(c, req.Keys)
+		if w.tagged {
 			c.pause(c.upTo(200 * time.Millisecond)) // a tag removes many entries; leave time for refreshes
 		}
-		req.Value = call.DatabaseVersion()
-		e := c.DoOnAny(req)
+		var e *Event
+		if _, ok := call.SourceOf(lookup.Map); ok {
+			e = w.commitPages(c, lookup.Map, keys)
+		} else {
+			e = c.DoOnAny(w.invalidation(c, lookup.Map, keys))
+		}
 		if e == nil {
-			return
+			continue
 		}
 		lookup.Kind = []call.Kind{call.GetMany, call.Read, call.Load, call.LoadMany}[c.IntN(4)]
 		c.Do(e.Node, lookup)
@@ -93,6 +102,48 @@ func (w *invalidations) commit(c *Client) {
 		}
 		c.maybeReadBack(lookup.Map, lookup.Keys[0])
 	}
+}
+
+// invalidation returns a call that invalidates keys of a map after a commit, in any of the ways to do so.
+func (w *invalidations) invalidation(c *Client, name string, keys []string) call.Call {
+	req := call.Call{Kind: call.Invalidate, Map: name, Keys: keys}
+	if w.tagged && c.IntN(4) != 0 {
+		req = byTags(c, name, keys)
+	} else if len(keys) == len(w.keys()) && c.IntN(2) == 0 {
+		req.Kind = call.InvalidateAll
+	}
+	req.Value = call.DatabaseVersion()
+	req.Canceled = c.IntN(4) == 0
+	return req
+}
+
+// commitPages invalidates the sources of some pages, and then the pages, while all nodes request one of them. It
+// returns the invalidation of the pages, or nil.
+func (w *invalidations) commitPages(c *Client, name string, keys []string) *Event {
+	source, _ := call.SourceOf(name)
+	c.DoOnAny(call.Call{Kind: call.Load, Map: source, Keys: keys[:1], Timeout: minTimeout})
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	for _, node := range c.recorder.run.Cluster.Names() {
+		interval := c.upTo(time.Millisecond << c.IntN(8))
+		readers.Go(func() {
+			for range 4 {
+				time.Sleep(interval)
+				c.Do(node, call.Call{Kind: call.Load, Map: name, Keys: keys[:1], Timeout: minTimeout})
+			}
+		})
+	}
+	first := c.DoOnAny(w.invalidation(c, source, keys))
+	if first == nil {
+		return nil
+	}
+	req := w.invalidation(c, name, keys)
+	req.Value = first.Call.Value
+	second := c.Do(first.Node, req)
+	if second != nil && second.process() != first.process() {
+		second.Call.Value = 0 // the first may have died with its process, so the pages may be of any version
+	}
+	return second
 }
 
 func (w *invalidations) load(c *Client) {
@@ -108,6 +159,9 @@ func (w *invalidations) load(c *Client) {
 		} else if node == unhealthy && c.IntN(8) == 0 { // the load outlives its caller, and returns a stale value
 			req.Delay = c.upTo(3 * time.Second)
 			req.Timeout = 20 * time.Millisecond
+		} else if c.IntN(8) == 0 { // a release without TagsFunc must keep the tags
+			req.Kind = call.Rewrite
+			req.Timeout = minTimeout
 		}
 		c.Do(node, req)
 	}
@@ -119,7 +173,7 @@ func (w *invalidations) loadHotKey(c *Client) {
 		node := c.AnyNode()
 		req := w.anyRow(c, call.Load)
 		req.Delay = c.upTo(maxQueryTime)
-		req.Timeout = minTimeout(req.Map)
+		req.Timeout = minTimeout
 		var callers sync.WaitGroup
 		for range 16 {
 			callers.Go(func() { c.Do(node, req) })
@@ -129,24 +183,24 @@ func (w *invalidations) loadHotKey(c *Client) {
 	}
 }
 
-// loadHungKey requests a key whose load hangs on another node. The key is never invalidated, so nothing
-// revokes that node's load lease.
+// loadHungKey requests a key of which up to three loads hang, on any nodes. Only InvalidateAll affects the key,
+// so their leases are rarely revoked.
 func (w *invalidations) loadHungKey(c *Client) {
 	for n := 0; c.pause(c.upTo(2 * time.Second)); n++ {
 		req := w.anyRow(c, call.Load)
 		req.Keys = []string{fmt.Sprint("hung ", n)}
 		req.Delay = time.Hour
-		req.Timeout = 200 * time.Millisecond
-		hung := c.DoOnAny(req)
+		req.Timeout = hungTimeout
+		for range 1 + c.IntN(3) {
+			c.DoOnAny(req)
+		}
 		req.Delay = c.upTo(maxQueryTime)
-		req.Timeout = minTimeout(req.Map)
+		req.Timeout = minTimeout << c.IntN(4)
 		if c.IntN(2) == 0 {
 			req.Kind = call.LoadMany
 			req.Keys = append(req.Keys[:1:1], w.keys()[0])
 		}
-		if node := c.AnyNode(); hung != nil && node != hung.Node {
-			c.Do(node, req)
-		}
+		c.DoOnAny(req)
 	}
 }
 
@@ -168,7 +222,8 @@ func (w *invalidations) scan(c *Client) {
 	}
 }
 
-// Finish waits until nothing is pending, and then looks up all keys on all nodes.
+// Finish waits until nothing is pending, and then looks up all keys on all nodes. At last, the queries of
+// several calls hang on one node.
 func (w *invalidations) Finish(c *Client) {
 	names := c.recorder.run.Cluster.Names()
 	start := time.Now()
@@ -195,6 +250,12 @@ func (w *invalidations) Finish(c *Client) {
 		})
 	}
 	all.Wait()
+	node := c.AnyNode()
+	req := w.anyRow(c, call.Load)
+	for range maxLoads + 2 {
+		c.Do(node, call.Call{Kind: call.Load, Map: req.Map, Keys: []string{lastHungKey}, Delay: time.Hour,
+			Timeout: hungTimeout})
+	}
 	c.inspectPartitions()
 }
 
@@ -203,7 +264,7 @@ func isPending(e *Event) bool { return e != nil && e.Result.Pending > 0 }
 func isLoad(e *Event) bool { return e.Call.Kind == call.Load || e.Call.Kind == call.LoadMany }
 
 func isInvalidation(e *Event) bool {
-	return e.Call.Kind == call.Invalidate || e.Call.Kind == call.InvalidateTags
+	return e.Call.Kind == call.Invalidate || e.Call.Kind == call.InvalidateAll || e.Call.Kind == call.InvalidateTags
 }
 
 // invalidatedBy returns the entries that a call invalidates, by key or by tag.
@@ -211,7 +272,7 @@ func invalidatedBy(e *Event) (keys []mapKey) {
 	if e.Call.Kind == call.InvalidateTags {
 		return taggedWith(e.Call.Keys)
 	}
-	if e.Call.Kind == call.Invalidate {
+	if isInvalidation(e) {
 		for _, key := range e.Call.Keys {
 			keys = append(keys, mapKey{e.Call.Map, key})
 		}
@@ -229,5 +290,5 @@ func (w *invalidations) Check(run *Run, calls []*Event) *Violation {
 	calls = slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool {
 		return !isLoad(e) && !isInvalidation(e)
 	})
-	return cmp.Or(checkLatency(run, calls, queries), checkOutageQueries(run, calls, queries))
+	return cmp.Or(checkLatency(run, calls, queries), checkOutageQueries(run, calls, queries), checkTwoLoads(calls))
 }

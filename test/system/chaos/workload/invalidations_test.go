@@ -70,16 +70,42 @@ func TestStaleValues(t *testing.T) {
 // Node a commits version 5 of row 1, and invalidates its tag. Node b then reads version 4.
 func TestTagsInvalidateValuesOfTheirRows(t *testing.T) {
 	for name, c := range map[string]struct{ mapName, key, wantViolation string }{
-		"the first row of a value": {call.Tagged + call.Rows, "1+2", "linearizable"},
-		"the last row of a value":  {call.Tagged + call.RefreshedRows, "0+1", "linearizable"},
-		"a partitioned map":        {call.Partitioned + call.Tagged + call.Rows, "0+1", "linearizable"},
-		"a value of other rows":    {call.Tagged + call.Rows, "4+5", ""},
-		"a map without tags":       {call.Rows, "1", ""},
+		"the first row of a value":      {call.Tagged + call.Rows, "1+2", "linearizable"},
+		"the last row of a value":       {call.Tagged + call.RefreshedRows, "0+1", "linearizable"},
+		"a partitioned map":             {call.Partitioned + call.Tagged + call.Rows, "0+1", "linearizable"},
+		"a value of other rows":         {call.Tagged + call.Rows, "4+5", ""},
+		"a page, which has its own tag": {call.Tagged + call.Pages, "1+2", ""},
+		"a map without tags":            {call.Rows, "1", ""},
 	} {
 		var h history
 		h.add("a", 1, 2, call.Call{Kind: call.InvalidateTags, Keys: []string{"1"}, Value: 5}, call.Result{})
 		h.add("b", 3, 4, call.Call{Kind: call.Read, Map: c.mapName, Keys: []string{c.key}, Consistency: linearizable},
 			call.Result{Value: 4})
+		expect(t, name, &invalidations{tagged: true}, &Run{}, h, c.wantViolation)
+	}
+}
+
+// Node a invalidates version 4 of an entry, and a release on node b then reads that version.
+func TestOnlyTagsFuncProtectsFromTags(t *testing.T) {
+	const rows, pages = call.Tagged + call.Rows, call.Tagged + call.Pages
+	untagged := call.Release{Untagged: true}
+	for name, c := range map[string]struct {
+		kind          call.Kind
+		mapName       string
+		release       call.Release
+		wantViolation string
+	}{
+		"a tag, with another schema version": {call.InvalidateTags, rows, call.Release{Schema: 2}, "stale"},
+		"a tag, without TagsFunc":            {call.InvalidateTags, rows, untagged, ""},
+		"a key, without TagsFunc":            {call.Invalidate, rows, untagged, "stale"},
+		"a page, with TagsFunc":              {call.Invalidate, pages, call.Release{}, "stale"},
+		"a page, without TagsFunc":           {call.Invalidate, pages, untagged, ""},
+		"a page that never has tags":         {call.Invalidate, call.Pages, untagged, "stale"},
+	} {
+		var h history
+		h.add("a", 1, 2, call.Call{Kind: c.kind, Map: c.mapName, Keys: oneKey, Value: 5}, call.Result{})
+		h.add("b", 3, 4, call.Call{Kind: call.Read, Map: c.mapName, Keys: oneKey, Consistency: linearizable},
+			call.Result{Value: 4, Release: c.release})
 		expect(t, name, &invalidations{tagged: true}, &Run{}, h, c.wantViolation)
 	}
 }
@@ -105,34 +131,49 @@ func TestNothingStaysPending(t *testing.T) {
 	}
 }
 
-// Queries hang on some nodes from 1 to 5 s, and a call fails on node a.
+// Queries hang on some nodes, and a call on node a fails from 3 to 5 s.
 func TestCallsDependOnTheirOwnDatabase(t *testing.T) {
-	failed, timeout := call.Result{Outcome: call.Rejected}, minTimeout(call.Rows)
+	failed := call.Result{Outcome: call.Rejected}
+	halted := call.Result{Outcome: call.Rejected, Halted: true}
 	for name, c := range map[string]struct {
 		hung          []string
-		at            int64
+		since         int64
+		mapName       string
 		timeout       time.Duration
 		result        call.Result
 		wantViolation string
 	}{
-		"no query hangs":            {nil, 3, timeout, failed, "no value"},
-		"another node's hangs":      {[]string{"b"}, 3, timeout, failed, "no value"},
-		"its own hangs":             {[]string{"a"}, 3, timeout, failed, ""},
-		"its own has returned":      {[]string{"a"}, 7, timeout, failed, "no value"},
-		"a load and its hedge hang": {[]string{"b", "c"}, 3, timeout, failed, ""},
-		"a short timeout":           {nil, 3, maxQueryTime, failed, ""},
-		"a halted caller":           {nil, 3, timeout, call.Result{Outcome: call.Rejected, Halted: true}, ""},
-		"a closed cache": {nil, 3, timeout,
+		"no query hangs":                   {nil, 0, call.Rows, minTimeout, failed, "no value"},
+		"another node's hangs":             {[]string{"b"}, 1, call.Rows, minTimeout, failed, "no value"},
+		"a load and its hedge hang":        {[]string{"b", "c"}, 4, call.Rows, minTimeout, failed, "no value"},
+		"earlier ones hang on its node":    {[]string{"a", "a"}, 1, call.Rows, minTimeout, failed, "no value"},
+		"a later one hangs on its node":    {[]string{"a"}, 4, call.Rows, minTimeout, failed, ""},
+		"one hangs after it has failed":    {[]string{"a"}, 6, call.Rows, minTimeout, failed, "no value"},
+		"an earlier one for a page's rows": {[]string{"a"}, 1, call.Pages, minTimeout, failed, "no value"},
+		"a later one for a page's rows":    {[]string{"a"}, 4, call.Pages, minTimeout, failed, ""},
+		"a short timeout":                  {nil, 0, call.Rows, maxQueryTime, failed, ""},
+		"a halted caller":                  {nil, 0, call.Rows, minTimeout, halted, ""},
+		"a closed cache": {nil, 0, call.Rows, minTimeout,
 			call.Result{Outcome: call.Rejected, Error: imdgo.ErrClosed.Error()}, ""},
 	} {
 		var h history
+		query := call.Query{Map: call.Rows, Keys: oneKey, Version: c.since * int64(time.Second), Delay: time.Hour}
 		for _, node := range c.hung {
-			h.add(node, 1, 2, call.Call{Kind: call.Load, Keys: oneKey}, call.Result{Outcome: call.Rejected,
-				Queries: []call.Query{{Keys: oneKey, Version: int64(time.Second), Delay: 4 * time.Second}}})
+			h.add(node, 1, 2, call.Call{Kind: call.Load, Map: call.Rows, Keys: oneKey},
+				call.Result{Outcome: call.Rejected, Queries: []call.Query{query}})
 		}
-		h.add("a", c.at, c.at+2, call.Call{Kind: call.Load, Keys: oneKey, Timeout: c.timeout}, c.result)
+		h.add("a", 3, 5, call.Call{Kind: call.Load, Map: c.mapName, Keys: oneKey, Timeout: c.timeout}, c.result)
 		expect(t, name, &invalidations{}, &Run{InProcess: true, Start: epoch}, h, c.wantViolation)
 		expect(t, name+" on a busy machine", &invalidations{}, &Run{Start: epoch}, h, "")
+	}
+}
+
+func TestAtMostTwoLoadsPerKey(t *testing.T) {
+	for earlier, wantViolation := range []string{"", "", "3 loads"} {
+		var h history
+		query := call.Query{Keys: []string{lastHungKey}, Earlier: earlier}
+		h.add("a", 1, 2, call.Call{Kind: call.Load, Keys: query.Keys}, call.Result{Queries: []call.Query{query}})
+		expect(t, "a hung key", &invalidations{}, &Run{InProcess: true, Start: epoch}, h, wantViolation)
 	}
 }
 
@@ -176,13 +217,15 @@ func TestOutageQueriesAreBounded(t *testing.T) {
 		"an invalidation on another node": {"a", call.Rows, 3, 3, "b", "3 times"},
 		"one per MaxStaleness":            {"a", call.BoundedRows, 3, 7, "", ""},
 		"more than that":                  {"a", call.BoundedRows, 3, 8, "", "8 times"},
+		"one per refresh":                 {"a", call.RefreshedRows, 3, 21, "", ""},
+		"more than refreshes need":        {"a", call.RefreshedRows, 3, 22, "", "22 times"},
 		"in the first second":             {"a", call.Rows, 1, 9, "", ""},
 		"on a node with a leader":         {"b", call.Rows, 3, 9, "", ""},
 	} {
 		var h history
 		for range c.queries {
 			h.add(c.node, c.at, c.at, call.Call{Kind: call.Load, Map: c.mapName, Keys: oneKey},
-				call.Result{Queries: []call.Query{{Keys: oneKey, Version: c.at * int64(time.Second)}}})
+				call.Result{Queries: []call.Query{{Map: c.mapName, Keys: oneKey, Version: c.at * int64(time.Second)}}})
 		}
 		if c.invalidator != "" {
 			h.add(c.invalidator, 4, 4, call.Call{Kind: call.Invalidate, Map: c.mapName, Keys: oneKey}, call.Result{})
@@ -202,5 +245,16 @@ func TestOneLoadPerPartition(t *testing.T) {
 		h.add("b", 5, 6, call.Call{Kind: call.Load, Map: name}, call.Result{Loaded: true})
 		h.add("a", 7, 8, inspect, call.Result{Node: call.Node{IsLeader: true, Placement: placement}})
 		expect(t, placement, &loads{}, nil, h, wantViolation)
+	}
+}
+
+func TestFullCacheQueriesOncePerNode(t *testing.T) {
+	load := call.Call{Kind: call.Load, Map: call.Evictable, Keys: oneKey}
+	for loadsAgain, wantViolation := range map[bool]string{false: "", true: "3 times"} {
+		var h history
+		h.add("a", 1, 2, load, call.Result{Loaded: true})
+		h.add("b", 3, 4, load, call.Result{Loaded: true})
+		h.add("a", 5, 6, load, call.Result{Loaded: loadsAgain})
+		expect(t, "two nodes", &loads{}, nil, h, wantViolation)
 	}
 }

@@ -17,8 +17,8 @@ import (
 // its values. Each value is the time at which it was read from the database; see [call.DatabaseVersion].
 //
 // After the last fault of a simulated run, the workload also checks that a missing key causes only one load
-// in the whole cluster, even while many other keys are deleted. That is not checked during faults or on a
-// busy machine, where each node may run its own load.
+// in the whole cluster, even while many other keys are deleted, and that a full cache still protects the
+// database. That is not checked during faults or on a busy machine, where each node may run its own load.
 type loads struct{}
 
 const (
@@ -84,6 +84,9 @@ func (w *loads) Finish(c *Client) {
 	}
 	if c.recorder.run.InProcess {
 		w.missEverywhere(c)
+		if c.IntN(2) == 0 {
+			loadIntoFullCache(c)
+		}
 	}
 	c.inspectPartitions()
 }
@@ -136,8 +139,14 @@ func deleteOthers(c *Client, name string) {
 // Check implements [Workload].
 func (w *loads) Check(_ *Run, calls []*Event) *Violation {
 	isOnce := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, onceMap) }
-	return cmp.Or(checkNoStaleLoads(slices.DeleteFunc(checkableCalls(calls), isOnce)),
-		checkOneLoad(slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool { return !isOnce(e) })))
+	isFull := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, call.Evictable) || e.Call.Map == fillerMap }
+	others := slices.DeleteFunc(checkableCalls(calls), func(e *Event) bool { return isOnce(e) || isFull(e) })
+	return cmp.Or(checkNoStaleLoads(others), checkOneLoad(only(calls, isOnce)), checkFullCache(only(calls, isFull)))
+}
+
+// only returns the calls for which keep returns true.
+func only(calls []*Event, keep func(*Event) bool) []*Event {
+	return slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool { return !keep(e) })
 }
 
 // checkOneLoad checks that the calls of missEverywhere ran the load function at most once. It skips the check if

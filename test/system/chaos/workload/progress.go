@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// leaseTTL is how long a load lease remains valid after the node that holds it has died.
-	leaseTTL = time.Second
+	// minTimeout is a timeout within which GetOrLoad must return a value, whatever the faults. Its last quarter
+	// is longer than maxQueryTime.
+	minTimeout = 200 * time.Millisecond
 	// maxInvalidateLatency is the maximum duration of an Invalidate call.
 	maxInvalidateLatency = time.Second
 	// localModeDelay is the time from the start of an outage until a node acts as a local cache, with a
@@ -23,19 +24,11 @@ const (
 	noWaitDelay = 2500 * time.Millisecond
 	// maxOutageWait is how long a call may wait for the cache once noWaitDelay has passed.
 	maxOutageWait = 100 * time.Millisecond
+	// maxLoads is how many loads of one key a node may run at a time.
+	maxLoads = 2
 	// localTTL is how long a node keeps a value that it has loaded during an outage.
 	localTTL = 10 * time.Second
 )
-
-// minTimeout returns a timeout within which GetOrLoad on the named map must return a value, whatever the
-// faults. A call may need four consecutive responses from other nodes. It waits up to 100 ms for each, or
-// up to a second for a partitioned map.
-func minTimeout(name string) time.Duration {
-	if call.IsPartitioned(name) {
-		return 5 * time.Second
-	}
-	return 2 * time.Second
-}
 
 // query is a [call.Query] for one key.
 type query struct {
@@ -50,7 +43,7 @@ func queriesOf(run *Run, calls []*Event) map[mapKey][]query {
 		for _, req := range e.Result.Queries {
 			from := time.Unix(0, req.Version).Sub(run.Start)
 			for _, key := range req.Keys {
-				k := mapKey{e.Call.Map, key}
+				k := mapKey{req.Map, key}
 				all[k] = append(all[k], query{e.process(), from, from + req.Delay})
 			}
 		}
@@ -80,42 +73,55 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 		case e.Result.Halted || strings.Contains(e.Result.Error, imdgo.ErrClosed.Error()):
 		case isInvalidation(e) && (e.Result.Outcome != call.Done || took > maxInvalidateLatency):
 			return violation(fmt.Sprintf("%v did not succeed within %v", e.Call.Kind, maxInvalidateLatency), e)
-		case isLoad(e) && mayHang(e, queries):
-		case e.Result.Outcome != call.Done && e.Call.Timeout >= minTimeout(e.Call.Map):
+		case e.Result.Outcome != call.Done && mustSucceed(e, queries):
 			return violation(fmt.Sprintf("%v returned no value, although its node's database is healthy",
 				e.Call.Kind), e)
 		case took > maxQueryTime+maxOutageWait && slices.ContainsFunc(run.Outages, func(o Outage) bool {
 			from, to := o.after(run, noWaitDelay)
 			return slices.Contains(o.Nodes, e.Node) && from <= e.From && e.From+maxQueryTime+maxOutageWait < to
-		}):
+		}) && len(hungQueries(e, queries)) == 0:
 			return violation(fmt.Sprintf("%v waited for the cluster during an outage", e.Call.Kind), e)
 		}
 	}
 	return nil
 }
 
-// mayHang reports whether a load may be waiting for a database query that hangs. That is the case if a query for
-// its key hangs on its own node. If a query hangs on another node, the cluster allows one additional query. If a
-// third node ran that query, the load may be stuck too, because that node may also hang or die.
-func mayHang(e *Event, queries map[mapKey][]query) bool {
-	for _, key := range e.Call.Keys {
-		others := map[process]bool{}
-		hangs := false
-		for _, req := range queries[mapKey{e.Call.Map, key}] {
-			switch slow := req.to-req.from > maxQueryTime; {
-			case req.from > e.To || req.to+leaseTTL < e.From:
-			case req.process != e.process():
-				others[req.process] = true
-				hangs = hangs || slow
-			case slow:
-				return true
-			}
-		}
-		if hangs && len(others) > 1 {
-			return true
+// hungQueries returns the queries that hang during a load, on its own node, for its keys. For a page, it considers
+// all keys of the source, because the page may be built in one batch with any other.
+func hungQueries(e *Event, queries map[mapKey][]query) (hung []query) {
+	source, isPage := call.SourceOf(e.Call.Map)
+	for k, all := range queries {
+		isOwnKey := k.mapName == e.Call.Map && slices.Contains(e.Call.Keys, k.key)
+		isSource := isPage && k.mapName == source
+		if isLoad(e) && (isOwnKey || isSource) {
+			hung = append(hung, all...)
 		}
 	}
-	return false
+	return slices.DeleteFunc(hung, func(q query) bool {
+		overlaps := q.from <= e.To && e.From <= q.to
+		return q.to-q.from <= maxQueryTime || q.process != e.process() || !overlaps
+	})
+}
+
+// mustSucceed reports whether a load must return a value. After three quarters of its timeout, a caller runs its
+// own function, whatever hangs elsewhere, unless its node has started a load of the key since it arrived.
+func mustSucceed(e *Event, queries map[mapKey][]query) bool {
+	startedSince := func(q query) bool { return q.from >= e.From }
+	return e.Call.Timeout >= minTimeout && !slices.ContainsFunc(hungQueries(e, queries), startedSince)
+}
+
+// checkTwoLoads checks that no node runs more than maxLoads loads of a key at a time. It considers only lastHungKey,
+// because a load does not count after an invalidation or a fault has made it too old for a new caller.
+func checkTwoLoads(calls []*Event) *Violation {
+	for _, e := range calls {
+		for _, q := range e.Result.Queries {
+			if q.Earlier >= maxLoads && q.Keys[0] == lastHungKey {
+				ofKey := only(calls, func(o *Event) bool { return slices.Contains(o.Call.Keys, q.Keys[0]) })
+				return violation(fmt.Sprintf("%s ran %d loads of one key at a time", e.Node, q.Earlier+1), ofKey...)
+			}
+		}
+	}
+	return nil
 }
 
 // after returns the part of the outage that remains after delay, relative to the start of the run.
@@ -124,7 +130,8 @@ func (o Outage) after(run *Run, delay time.Duration) (from, to time.Duration) {
 }
 
 // checkOutageQueries checks that a node without a leader queries the database no more often than a
-// local cache would: once per lifetime of a value, and once per invalidation on that node.
+// local cache would: once per lifetime of a value, and once per invalidation on that node. Each call whose query hangs
+// adds one, because later callers must not depend on it.
 func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *Violation {
 	for _, o := range run.Outages {
 		from, to := o.after(run, localModeDelay)
@@ -145,8 +152,11 @@ func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *V
 					limit++
 					return false
 				}
-				return e.process() != k.process || e.Call.Map != k.mapName || !slices.Contains(e.Call.Keys, k.key)
+				source, isPage := call.SourceOf(e.Call.Map)
+				readsMap := e.Call.Map == k.mapName || (isPage && source == k.mapName)
+				return e.process() != k.process || !readsMap || !slices.Contains(e.Call.Keys, k.key)
 			})
+			limit += len(only(own, func(e *Event) bool { return e.Call.Delay > maxQueryTime }))
 			if n > limit {
 				return violation(fmt.Sprintf("a node without a leader queried one key %d times, want at most %d", n,
 					limit), own...)
@@ -156,13 +166,14 @@ func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *V
 	return nil
 }
 
-// localLifetime returns how long a node without a leader serves a value that it has loaded.
+// localLifetime returns how long a node without a leader serves a value that it has loaded, before it queries
+// the database again.
 func localLifetime(name string) time.Duration {
 	switch {
 	case strings.HasSuffix(name, call.BoundedRows):
 		return call.MaxStaleness
 	case strings.HasSuffix(name, call.RefreshedRows):
-		return call.RowTTL
+		return call.RowRefreshAfter
 	}
 	return localTTL
 }

@@ -84,7 +84,7 @@ func (s *rowBounds) check(e *Event) *Violation {
 			return violation(fmt.Sprintf("%v returned a stale value %s (key %s of the map %s)", e.Call.Kind, reason,
 				key, e.Call.Map), f.cause, e)
 		}
-		if f := s.own[processMapKey{e.process(), mapKey{e.Call.Map, key}}]; version < f.value {
+		if f := s.own[processMapKey{e.process(), mapKey{e.Call.Map, key}}]; version < f.value && appliesTo(f, e) {
 			return stale("after an invalidation on the same node", f)
 		}
 		lag, reason, ok := maxLag(e)
@@ -92,12 +92,22 @@ func (s *rowBounds) check(e *Event) *Violation {
 			if !ok || version >= c.value {
 				break
 			}
-			if c.at+lag <= e.From {
+			if c.at+lag <= e.From && appliesTo(c.lowerBound, e) {
 				return stale(reason, c.lowerBound)
 			}
 		}
 	}
 	return nil
+}
+
+// appliesTo reports whether a bound holds for a lookup. A release without TagsFunc may serve entries without tags,
+// which InvalidateTags does not remove, and pages that were built from them.
+func appliesTo(f lowerBound, e *Event) bool {
+	if !e.Result.Release.Untagged || !strings.Contains(e.Call.Map, call.Tagged) {
+		return true
+	}
+	_, isPage := call.SourceOf(e.Call.Map)
+	return f.cause.Call.Kind != call.InvalidateTags && !isPage
 }
 
 // maxLag returns how long after a removal a lookup may still return the value. It reports false if

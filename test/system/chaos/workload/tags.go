@@ -10,7 +10,7 @@ import (
 // has one tag per row. Most changes to the database are followed by InvalidateTags, which affects all maps, and
 // the others by Invalidate.
 
-// joinKeys are the keys of the tagged maps. Each names the rows of its value; see [call.RowsOf].
+// joinKeys are the keys of the tagged maps. Each names the rows of its value; see [call.TagsOf].
 var joinKeys = []string{"0", "0+1", "1+2", "2+3+4", "4+5", "5"}
 
 // taggedMaps lists the replicated maps with tags, followed by the partitioned ones.
@@ -23,21 +23,22 @@ func withPrefix(prefix string, names []string) (prefixed []string) {
 	return prefixed
 }
 
-// invalidateRowsOf returns a call that invalidates one of the rows of each key by tag.
-func invalidateRowsOf(c *Client, keys []string) call.Call {
+// byTags returns a call that invalidates each of the keys of a map by one of its tags.
+func byTags(c *Client, name string, keys []string) call.Call {
 	req := call.Call{Kind: call.InvalidateTags}
 	for _, key := range keys {
-		rows := call.RowsOf(key)
-		req.Keys = append(req.Keys, rows[c.IntN(len(rows))])
+		tags := call.TagsOf(name, key)
+		req.Keys = append(req.Keys, tags[c.IntN(len(tags))])
 	}
 	return req
 }
 
 // taggedWith returns the entries that have any of the tags.
 func taggedWith(tags []string) (entries []mapKey) {
+	isInvalidated := func(tag string) bool { return slices.Contains(tags, tag) }
 	for _, key := range joinKeys {
-		if slices.ContainsFunc(call.RowsOf(key), func(row string) bool { return slices.Contains(tags, row) }) {
-			for _, name := range taggedMaps {
+		for _, name := range taggedMaps {
+			if slices.ContainsFunc(call.TagsOf(name, key), isInvalidated) {
 				entries = append(entries, mapKey{name, key})
 			}
 		}

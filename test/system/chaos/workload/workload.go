@@ -101,6 +101,15 @@ func (e *Event) String() string {
 	if e.Call.Kind == call.Load || e.Call.Kind == call.LoadMany {
 		fmt.Fprintf(&b, " in %s, query of %v, timeout %v", e.Call.Map, e.Call.Delay, e.Call.Timeout)
 	}
+	if isInvalidation(e) && e.Call.Map != "" {
+		fmt.Fprintf(&b, " in %s", e.Call.Map)
+	}
+	if e.Call.Canceled {
+		b.WriteString(" canceled")
+	}
+	if e.Result.Release != (call.Release{}) && call.CachesRows(e.Call.Map) {
+		fmt.Fprintf(&b, " by release %+v", e.Result.Release)
+	}
 	if e.Call.TTL != 0 {
 		fmt.Fprintf(&b, " for %v", e.Call.TTL)
 	}
