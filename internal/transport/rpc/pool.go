@@ -353,7 +353,10 @@ func (p *Pool) dial(pr *peer) error {
 	if !p.isAlias(pr) {
 		connSeq = p.lastConnSeq.Add(1)
 	}
-	_, prevConnSeq := pr.connection()
+	current, prevConnSeq := pr.connection()
+	if current != nil { // the peer has reconnected during the dial, and must not close that connection
+		prevConnSeq = 0
+	}
 	stop := panics.AfterDone(p.cfg.Fail, ctx, func() { _ = nc.Close() })
 	other, err := exchangeHellos(nc, p.hello(connSeq, prevConnSeq))
 	addr := other.addr

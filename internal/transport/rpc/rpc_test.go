@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -469,6 +470,28 @@ func TestResponseIsWrittenDuringClose(t *testing.T) {
 		b.Close()
 		if err := <-result; err != nil {
 			t.Errorf("the response was lost: %v", err)
+		}
+	})
+}
+
+// Both nodes dial when their connection breaks. If the slower dial closed the new connection, both would dial again.
+func TestLateRequestToDialBackKeepsConnection(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a := n.add(t, "a")
+		b := n.add(t, "b", func(cfg *Config) {
+			dial := cfg.Dial
+			cfg.Dial = func(ctx context.Context, to string, transfer bool) (net.Conn, transport.Incarnation, error) {
+				time.Sleep(time.Millisecond)
+				return dial(ctx, to, transfer)
+			}
+		})
+		b.peer("a", true).ensureConnected()
+		if err := a.Ping(t.Context(), "b"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(100 * time.Millisecond)
+		if dials := n.dials.Load(); dials != 2 {
+			t.Errorf("%d dials, want one by each node", dials)
 		}
 	})
 }
