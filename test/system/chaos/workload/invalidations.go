@@ -288,7 +288,7 @@ func (w *invalidations) Check(run *Run, calls []*Event) *Violation {
 	}
 	queries := queriesOf(run, calls)
 	calls = slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool {
-		return !isLoad(e) && !isInvalidation(e)
+		return !isLoad(e) && !isInvalidation(e) && e.Call.Kind != call.Rewrite
 	})
 	return cmp.Or(checkLatency(run, calls, queries), checkOutageQueries(run, calls, queries), checkTwoLoads(calls))
 }

@@ -70,6 +70,7 @@ func checkNothingPending(calls []*Event) *Violation {
 func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violation {
 	for _, e := range calls {
 		switch took := e.To - e.From; {
+		case e.Call.Kind == call.Rewrite: // it needs a leader
 		case e.Result.Halted || strings.Contains(e.Result.Error, imdgo.ErrClosed.Error()):
 		case isInvalidation(e) && (e.Result.Outcome != call.Done || took > maxInvalidateLatency):
 			return violation(fmt.Sprintf("%v did not succeed within %v", e.Call.Kind, maxInvalidateLatency), e)
@@ -103,11 +104,25 @@ func hungQueries(e *Event, queries map[mapKey][]query) (hung []query) {
 	})
 }
 
+// mayAwaitNestedLookup reports whether a load of partitioned pages may have joined another caller's load, which
+// started after it arrived. A lookup that this load has begun keeps the timeout of the earlier callers.
+func mayAwaitNestedLookup(e *Event, queries map[mapKey][]query) bool {
+	_, isPage := call.SourceOf(e.Call.Map)
+	if !isPage || !call.IsPartitioned(e.Call.Map) || e.Result.Loaded {
+		return false
+	}
+	startedDuring := func(q query) bool { return q.process == e.process() && e.From <= q.from && q.from <= e.To }
+	return slices.ContainsFunc(e.Call.Keys, func(key string) bool {
+		return slices.ContainsFunc(queries[mapKey{e.Call.Map, key}], startedDuring)
+	})
+}
+
 // mustSucceed reports whether a load must return a value. After three quarters of its timeout, a caller runs its
 // own function, whatever hangs elsewhere, unless its node has started a load of the key since it arrived.
 func mustSucceed(e *Event, queries map[mapKey][]query) bool {
 	startedSince := func(q query) bool { return q.from >= e.From }
-	return e.Call.Timeout >= minTimeout && !slices.ContainsFunc(hungQueries(e, queries), startedSince)
+	mayHang := slices.ContainsFunc(hungQueries(e, queries), startedSince)
+	return e.Call.Timeout >= minTimeout && !mayHang && !mayAwaitNestedLookup(e, queries)
 }
 
 // checkTwoLoads checks that no node runs more than maxLoads loads of a key at a time. It considers only lastHungKey,
@@ -130,8 +145,8 @@ func (o Outage) after(run *Run, delay time.Duration) (from, to time.Duration) {
 }
 
 // checkOutageQueries checks that a node without a leader queries the database no more often than a
-// local cache would: once per lifetime of a value, and once per invalidation on that node. Each call whose query hangs
-// adds one, because later callers must not depend on it.
+// local cache would: once per lifetime of a value, and once per invalidation or write on that node. Each call whose
+// query hangs adds one, because later callers must not depend on it.
 func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *Violation {
 	for _, o := range run.Outages {
 		from, to := o.after(run, localModeDelay)
@@ -148,7 +163,8 @@ func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *V
 			// Allow one extra query: a load that started before the outage does not cache its result.
 			limit := 2 + int((to-from)/localLifetime(k.mapName))
 			own := slices.DeleteFunc(slices.Clone(during), func(e *Event) bool {
-				if e.process() == k.process && slices.Contains(invalidatedBy(e), k.mapKey) {
+				rewrites := e.Call.Kind == call.Rewrite && k.mapKey == mapKey{e.Call.Map, e.Call.Keys[0]}
+				if e.process() == k.process && (rewrites || slices.Contains(invalidatedBy(e), k.mapKey)) {
 					limit++
 					return false
 				}
