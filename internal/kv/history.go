@@ -39,7 +39,12 @@ func (b *replicatedBackend) period() local.Period { return b.store.metadataPerio
 
 func (b *partitionBackend) period() local.Period {
 	p := b.part
-	return local.Period{DataID: p.DataID(), Installs: p.State.Installs(), Outage: p.Outage(), HasReplica: p.HasReplica()}
+	return local.Period{
+		DataID:     p.DataID(),
+		Installs:   p.State.Installs(),
+		Outage:     p.Outage(),
+		HasReplica: p.HasReplica(),
+	}
 }
 
 func (b *replicatedBackend) readsLocally() bool { return true }

@@ -16,8 +16,12 @@ import (
 func TestNestedLoadOnLaggingFollowerStoresNoStaleValue(t *testing.T) {
 	t.Parallel()
 	for name, lag := range map[string]func(c *imdgotest.Cluster, leader, follower string){
-		"short lag": func(c *imdgotest.Cluster, leader, follower string) { c.Delay(leader, follower, time.Millisecond) },
-		"long lag":  func(c *imdgotest.Cluster, _, follower string) { c.Net().LimitBandwidth(follower, gigabit, 5<<20) },
+		"short lag": func(c *imdgotest.Cluster, leader, follower string) {
+			c.Delay(leader, follower, time.Millisecond)
+		},
+		"long lag": func(c *imdgotest.Cluster, _, follower string) {
+			c.Net().LimitBandwidth(follower, gigabit, 5<<20)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

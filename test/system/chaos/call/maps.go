@@ -42,8 +42,9 @@ const (
 	refreshedTTL = time.Second
 	// MaxStaleness is the value of [imdgo.MaxStaleness] for the map [BoundedRows].
 	MaxStaleness = time.Second
-	// rowTTL and RowRefreshAfter are the TTL and the refresh interval of the map [RefreshedRows].
-	rowTTL          = 3 * time.Second
+	// rowTTL is the TTL of the map [RefreshedRows].
+	rowTTL = 3 * time.Second
+	// RowRefreshAfter is the value of [imdgo.RefreshAfter] for the map [RefreshedRows].
 	RowRefreshAfter = 300 * time.Millisecond
 )
 
