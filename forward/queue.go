@@ -68,6 +68,7 @@ type Queue struct {
 	epoch       uint64     // incremented by Restart and Close
 	closeErr    error      // the error passed to Close; nil while open
 	freeBuffers []buffers  // recycled from applied batches
+	gatherer    gatherer
 
 	failFastCancels map[context.Context]context.CancelCauseFunc // contexts that Interrupt cancels; see UntilQuorumLost
 
@@ -212,6 +213,7 @@ func (q *Queue) resolve(b *batch, results []command.Result, timestamp int64) {
 	b.results = results
 	b.timestamp = timestamp
 	q.recordLatency(b)
+	q.gatherer.expect(b)
 	q.drop(b)
 	b.complete()
 	wait.Notify(q.wake)

@@ -1,6 +1,7 @@
 package forward
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -83,10 +84,11 @@ func (s *Sender) step() time.Duration {
 		c = newLeaderConn(s.queue, leader, epoch)
 		s.setConn(c)
 	}
+	delay := s.queue.gatherDelay() // before sendAll, so that a delay which ends in between is not missed
 	if c.newlyRejected() || !s.sendAll(c) {
 		return s.backOff(leader)
 	}
-	return maxBackoff
+	return cmp.Or(delay, maxBackoff)
 }
 
 // sendAll sends batches until nextBatch returns no more. It returns false if the leader has rejected one.
