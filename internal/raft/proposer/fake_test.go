@@ -3,6 +3,7 @@ package proposer
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -17,6 +18,7 @@ import (
 // fakeNode implements all of a proposer's interfaces except State. It leads a metadata group without followers or
 // limits. Its hooks may be nil.
 type fakeNode struct {
+	notices   atomic.Int32 // the number of commit notices
 	apply     func(entry []byte) error
 	accepting func()
 	catchUp   func()
@@ -61,6 +63,7 @@ func (n *fakeNode) CatchUp(context.Context) bool {
 func (n *fakeNode) Prepare(context.Context) bool              { return n.prepare == nil || n.prepare() }
 func (n *fakeNode) Apply(entry []byte, _ time.Duration) error { return n.apply(entry) }
 func (n *fakeNode) MaxEntrySize() int64                       { return cmp.Or(n.maxEntrySize, 1<<20) }
+func (n *fakeNode) Notify(protocol.LogPosition)               { n.notices.Add(1) }
 func (n *fakeNode) IsScarce() bool                            { return n.scarce }
 func (n *fakeNode) ExpiryGroups() int                         { return max(n.expiryGroups, 1) }
 func (n *fakeNode) NextTimestamp(applied int64) int64         { return n.clock.NextTimestamp(applied) }
@@ -71,7 +74,6 @@ func (*fakeNode) MatchIndexes() map[transport.NodeID]uint64 { return nil }
 func (*fakeNode) Await(context.Context, int)                {}
 func (*fakeNode) MaxVictimListSize() int                    { return 0 }
 func (*fakeNode) Deferral() command.Deferral                { return 0 }
-func (*fakeNode) Notify(protocol.LogPosition)               {}
 func (*fakeNode) TimestampDue(last int64) int64             { return last + TimestampInterval }
 func (*fakeNode) AwaitsCommit(uint64) bool                  { return false }
 func (*fakeNode) CommitNoticeDelay() time.Duration          { return 0 }

@@ -1,6 +1,7 @@
 package proposer
 
 import (
+	"bytes"
 	"context"
 	"testing"
 	"testing/synctest"
@@ -187,5 +188,27 @@ func TestLimitIsProposedUntilApplied(t *testing.T) {
 	apply(small)
 	if p.nextLimit().Bytes != 0 || !p.IsLimitSettled() {
 		t.Error("the limit is still proposed after it was applied")
+	}
+}
+
+func TestCommitNoticeIsDelayedOnlyAfterManyOperations(t *testing.T) {
+	for ops, wantAtOnce := range map[int]int32{manyOps - 1: 1, manyOps: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			n := &fakeNode{apply: func([]byte) error { return nil }}
+			p := n.newProposer(new(backlog))
+			go p.leadOnce(t.Context(), n)
+			synctest.Wait()
+			n.notices.Store(0)
+			p.Submit(command.Batch{First: 1, Count: ops, Ops: bytes.Repeat(command.AppendNoOp(nil), ops)},
+				func(reason command.Rejection) { t.Errorf("unexpected rejection: %v", reason) })
+			synctest.Wait()
+			atOnce := n.notices.Load()
+			time.Sleep(busyNoticeDelay)
+			synctest.Wait()
+			if total := n.notices.Load(); atOnce != wantAtOnce || total != 1 {
+				t.Errorf("%d operations: got %d notices at once and %d in total, want %d and 1",
+					ops, atOnce, total, wantAtOnce)
+			}
+		})
 	}
 }
