@@ -216,9 +216,10 @@ func TestUpgradeWaitsForEveryVoter(t *testing.T) {
 func TestMemberMissesUpgrade(t *testing.T) {
 	t.Parallel()
 	premature := build("premature", checkout, "-tags", "nextversion", patch(t, "internal/membership/upgrade/upgrade.go",
-		"allReported && time.Since(u.lastDowngrade) > upgradeBackoff &&\n"+
-			"\t\tu.peers.AnnounceUpgrade(ctx, member.Protocol)",
-		"(allReported || true)"))
+		"allReported && time.Since(u.lastDowngrade) > upgradeBackoff\n"+
+			"\tif !mayUpgrade {\n\t\treturn\n\t}\n"+
+			"\tif u.peers.AnnounceUpgrade(ctx, member.Protocol) {",
+		"(allReported || true)\n\tif mayUpgrade {"))
 	c := newCluster(t, 3, true)
 	c.run(older, c.nodes...)
 	c.fill(c.nodes[0], 20)
