@@ -49,7 +49,9 @@ func TestBatchWaitsOnlyOnTheLeaderAndBehindManyCallers(t *testing.T) {
 				time.Sleep(c.elapsed)
 				b.call(time.Minute, set, ignore)
 				b.takeBatch()
-				b.conn.stream = nil
+				b.mu.Lock()
+				b.conn.stream = nil // the fake stream cannot cancel a request
+				b.mu.Unlock()
 				b.calls.Wait() // they time out
 			})
 		})
