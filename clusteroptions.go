@@ -108,7 +108,7 @@ func WithAdvertiseAddr(addr string) Option {
 //
 // With DNS discovery, choose a majority of the minimum number of nodes: 2 for an autoscaler with 3
 // to 30 pods. The nodes that agree must also be a majority of those that DNS has returned during
-// the last 2.5 s. docs/guarantees.md lists the cases in which two clusters can still form; they
+// the last 2.5 s. docs/design/failures.md lists the cases in which two clusters can still form; they
 // merge when they meet. A value above half of the maximum also protects against incomplete DNS
 // responses, but no cluster forms while fewer than n nodes run.
 //
@@ -201,7 +201,7 @@ func WithMaxVoters(n int) Option {
 // # Without a quorum
 //
 // After the timeout, a cluster without a quorum stops waiting for unreachable voters, unless they
-// could be a quorum behind a network partition, or DNS still lists them; see docs/guarantees.md.
+// could be a quorum behind a network partition, or DNS still lists them; see docs/design/failures.md.
 //
 // The entries survive if at least half of the voters are still running. Otherwise the cluster
 // restarts empty, unless [Cluster.Recover] was called first. With data directories, this timeout

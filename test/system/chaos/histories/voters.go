@@ -78,7 +78,7 @@ func (s *service) risksSplitBrain(voters int) bool {
 	return voters > 0 && voters/2+1+s.bootstrapQuorum() <= len(s.seeds)
 }
 
-// allowsSplitBrain reports whether docs/guarantees.md allows two clusters to accept writes during t. For a
+// allowsSplitBrain reports whether docs/design/failures.md allows two clusters to accept writes during t. For a
 // static service, a network partition is not enough: the older cluster must also have been short of voters.
 func (s *service) allowsSplitBrain(a, b string, t span) bool {
 	if partitioned := s.wasPartitioned(t); !partitioned || !s.isStatic() {
