@@ -3,6 +3,7 @@
 package demo
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"math"
@@ -29,10 +30,11 @@ type demo struct {
 	failed bool         // at least one check has failed
 }
 
-// Run runs the scripted demo. If a check fails, it exits the process with status 1.
-func Run() {
+// Run runs the scripted demo. If a check fails or ctx is done, it exits the process with status 1.
+func Run(ctx context.Context) {
 	d := &demo{out: newProgressWriter(os.Stdout)}
 	defer time.AfterFunc(demoTimeout, func() { d.abort("The demo did not finish within %v.", demoTimeout) }).Stop()
+	defer context.AfterFunc(ctx, func() { d.abort("The demo was interrupted.") })()
 	start := time.Now()
 	fmt.Fprintln(d.out, "Three processes on this machine share a cache. ✓ marks a passed check.")
 	d.bootstrap()

@@ -2,6 +2,7 @@ package demo
 
 import (
 	"bytes"
+	"context"
 	"log"
 	"net"
 	"net/rpc"
@@ -16,7 +17,10 @@ import (
 // TestMain lets the test binary run as a node of the demo.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == NodeCommand {
-		log.Fatal(ServeNode(os.Args[2:]))
+		if err := ServeNode(context.Background(), os.Args[2:]); err != nil {
+			log.Fatal(err)
+		}
+		return
 	}
 	m.Run()
 }

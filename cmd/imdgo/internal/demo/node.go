@@ -40,8 +40,8 @@ type ReadResult struct {
 // State is a state hash and its log index.
 type State struct{ Index, Hash uint64 }
 
-// ServeNode runs a node until its standard input is closed.
-func ServeNode(addrs []string) error {
+// ServeNode runs a node until ctx is done or its standard input is closed.
+func ServeNode(ctx context.Context, addrs []string) (err error) {
 	if len(addrs) < 2 {
 		return fmt.Errorf("%s is for the demo only. To see the demo, run: imdgo demo", NodeCommand)
 	}
@@ -50,6 +50,7 @@ func ServeNode(addrs []string) error {
 	if err != nil {
 		return err
 	}
+	defer func() { err = errors.Join(err, cache.Close()) }()
 	entries, err := imdgo.OpenMap[string, string](cache, "demo")
 	if err != nil {
 		return err
@@ -62,21 +63,35 @@ func ServeNode(addrs []string) error {
 	if err := server.Register(&Node{cache, entries, partitioned}); err != nil {
 		return err
 	}
-	server.ServeConn(stdio{os.Stdout})
-	return errors.New("standard input is not a net/rpc connection")
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	go func() {
+		server.ServeConn(stdio{os.Stdout, stop})
+		stop(errNotRPC)
+	}()
+	<-ctx.Done()
+	if errors.Is(context.Cause(ctx), errNotRPC) {
+		return errNotRPC
+	}
+	return nil
 }
 
-// stdio is the connection to the parent.
-type stdio struct{ io.WriteCloser }
+var errNotRPC = errors.New("standard input is not a net/rpc connection")
 
-// Read exits the process when standard input is closed, which means that the parent has exited. Package rpc
+// stdio is the connection to the parent.
+type stdio struct {
+	io.WriteCloser
+	stop context.CancelCauseFunc
+}
+
+// Read stops the node when standard input is closed, which means that the parent has exited. Package rpc
 // would first wait for pending calls.
-func (stdio) Read(p []byte) (int, error) {
+func (s stdio) Read(p []byte) (int, error) {
 	n, err := os.Stdin.Read(p)
 	if err != nil {
-		os.Exit(0)
+		s.stop(err)
 	}
-	return n, nil
+	return n, err
 }
 
 // Ready waits until this node has applied all previously acknowledged writes.

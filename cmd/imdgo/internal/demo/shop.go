@@ -2,6 +2,7 @@ package demo
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -51,8 +52,8 @@ func (n namedNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", loopback)
 }
 
-// ServeShop runs a node under a simulated shop workload until standard input is closed.
-func ServeShop(args []string) error {
+// ServeShop runs a node under a simulated shop workload until ctx is done or standard input is closed.
+func ServeShop(ctx context.Context, args []string) (err error) {
 	if len(args) != 2+len(shopMembers) {
 		return fmt.Errorf("%s is for the demo only: run imdgo demo -console", ShopCommand)
 	}
@@ -62,7 +63,8 @@ func ServeShop(args []string) error {
 	if err != nil {
 		return err
 	}
-	ctx, stop := context.WithCancel(context.Background())
+	defer func() { err = errors.Join(err, cache.Close()) }()
+	ctx, stop := context.WithCancel(ctx)
 	go func() {
 		_, _ = io.Copy(io.Discard, os.Stdin) // returns when the parent exits
 		stop()
@@ -73,14 +75,9 @@ func ServeShop(args []string) error {
 		stop() // the node is useless without its console
 		done <- err
 	}()
-	if err := runWorkload(ctx, cache); err != nil {
-		return err
-	}
+	err = runWorkload(ctx, cache)
 	stop()
-	if err := <-done; err != nil {
-		return err
-	}
-	return cache.Close()
+	return errors.Join(err, <-done)
 }
 
 type session struct {
