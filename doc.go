@@ -101,6 +101,9 @@
 //
 // # Operation
 //
+// Call [Cache.Close] on SIGINT and SIGTERM, after the last request, as its example shows. The signals,
+// log.Fatal and os.Exit skip a deferred Close, and the cluster then reloads the keys in use.
+//
 // [Cache.Cluster] reports members, problems, events and metrics, and manages nodes and maps.
 // Package admin serves that API over HTTP, with a web console.
 //

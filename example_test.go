@@ -6,9 +6,12 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
+	"net/http"
 	"os"
+	"os/signal"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -27,7 +30,8 @@ func Example() {
 
 	// On one host:
 	if err := store.Set("my-key", "and my value which can be anything, not just string"); err != nil {
-		log.Fatal(err)
+		log.Print(err) // log.Fatal would skip Close
+		return
 	}
 	// On another host, a fraction of a millisecond later:
 	if val, ok := store.Get("my-key"); ok {
@@ -311,6 +315,30 @@ func ExampleCache_Close() {
 	// <nil> <nil>
 	// <nil> false
 	// true
+}
+
+// A server closes its cache on SIGINT and SIGTERM, once the open requests have finished. It returns from
+// the function that deferred Close, because log.Fatal and os.Exit would skip the call.
+func ExampleCache_Close_server() {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	cache, err := imdgo.New(imdgo.WithMembers("app1", "app2", "app3"), imdgo.WithSecret(os.Getenv("CACHE_SECRET")))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer cache.Close()
+
+	server := &http.Server{Addr: ":8080"}
+	go func() {
+		log.Print(server.ListenAndServe())
+		stop()
+	}()
+	<-ctx.Done()
+	drain, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	if err := server.Shutdown(drain); err != nil {
+		log.Print(err)
+	}
 }
 
 // Session is a value type for the examples. Its fields are exported so that they can be encoded.
@@ -861,11 +889,13 @@ func Example_cluster() {
 		caches = append(caches, cache)
 	}
 	if err := caches[0].Set("key", "set on n1"); err != nil {
-		log.Fatal(err)
+		log.Print(err)
+		return
 	}
 	// Wait until n3 has applied every write that was acknowledged so far.
 	if err := caches[2].WaitReady(context.Background()); err != nil {
-		log.Fatal(err)
+		log.Print(err)
+		return
 	}
 	fmt.Println(caches[2].Get("key"))
 	// Output: set on n1 true

@@ -64,6 +64,7 @@ var (
 var (
 	w             http.ResponseWriter
 	req           *http.Request
+	server        *http.Server
 	sessions      *imdgo.Map[string, Session]
 	maxReplicaLag time.Duration
 	tracer        interface {
