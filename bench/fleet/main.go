@@ -1,11 +1,12 @@
-// Command fleet prints a table of the leader's traffic in clusters of 3 to 100 instances. It runs in virtual time,
-// so the results do not depend on the speed of the machine.
+// Command fleet prints a table of the leader's traffic and the latency of Invalidate in clusters of 3 to 100
+// instances. It runs in virtual time, so the results do not depend on the speed of the machine.
 package main
 
 import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -23,6 +24,8 @@ const (
 	// period is the length of each measurement, and writes the number of writes in it.
 	period = 10 * time.Second
 	writes = 500
+	// invalidations is the number of calls whose median latency is reported.
+	invalidations = 21
 )
 
 func main() {
@@ -32,14 +35,16 @@ func main() {
 }
 
 func printTable(t *testing.T) {
-	fmt.Println("| instances | idle: messages/s | kB/s | per write: messages | kB | all have joined after | MB sent |")
-	fmt.Println("|---|---|---|---|---|---|---|")
+	fmt.Println("| instances | idle: messages/s | kB/s | per write: messages | kB | all have joined after | MB sent | " +
+		"`Invalidate`: on the leader | on a follower |")
+	fmt.Println("|---|---|---|---|---|---|---|---|---|")
 	for _, instances := range []int{3, 10, 30, 100} {
 		synctest.Test(t, func(t *testing.T) {
 			r := measure(t, instances)
-			fmt.Printf("| %d | %.0f | %.0f | %.0f | %.1f | %.1f s | %.2f |\n", instances,
+			fmt.Printf("| %d | %.0f | %.0f | %.0f | %.1f | %.1f s | %.2f | %.1f ms | %.1f ms |\n", instances,
 				r.idle.messages, r.idle.bytes/1e3, r.perWrite.messages, r.perWrite.bytes/1e3,
-				r.joinTime.Seconds(), float64(r.joinBytes)/1e6)
+				r.joinTime.Seconds(), float64(r.joinBytes)/1e6,
+				r.invalidateOnLeader.Seconds()*1e3, r.invalidateOnFollower.Seconds()*1e3)
 		})
 	}
 }
@@ -51,6 +56,8 @@ type result struct {
 	perWrite  traffic // in addition to the idle traffic
 	joinTime  time.Duration
 	joinBytes int64
+
+	invalidateOnLeader, invalidateOnFollower time.Duration
 }
 
 // measure must run in a synctest bubble.
@@ -76,7 +83,28 @@ func measure(t *testing.T, instances int) (r result) {
 	busy := sentDuring(func() { write(t, m) })
 	r.idle = traffic{idle.messages / period.Seconds(), idle.bytes / period.Seconds()}
 	r.perWrite = traffic{(busy.messages - idle.messages) / writes, (busy.bytes - idle.bytes) / writes}
+	r.invalidateOnLeader = timeInvalidate(t, leader)
+	r.invalidateOnFollower = timeInvalidate(t, c.Followers()[0])
 	return r
+}
+
+// timeInvalidate returns the median latency of a lone Invalidate on a node.
+func timeInvalidate(t *testing.T, node *imdgotest.Node) time.Duration {
+	m, err := imdgo.OpenMap[int, []byte](node.Cache, "m")
+	if err != nil {
+		t.Fatal(err)
+	}
+	latencies := make([]time.Duration, invalidations)
+	for key := range latencies {
+		time.Sleep(period / writes)
+		start := time.Now()
+		if err := m.Invalidate(t.Context(), key); err != nil {
+			t.Fatal(err)
+		}
+		latencies[key] = time.Since(start)
+	}
+	slices.Sort(latencies)
+	return latencies[invalidations/2]
 }
 
 // startCluster starts all instances together, and waits until they are ready.

@@ -177,6 +177,10 @@ func (c *caller) call(ctx context.Context, op system.Op) error {
 		if loader, ok := c.node.(system.Loader); ok {
 			return c.countMiss(loader.GetOrLoad(ctx, newKey(), Value))
 		}
+	case system.OpInvalidate:
+		if loader, ok := c.node.(system.Loader); ok {
+			return loader.Invalidate(ctx, c.key())
+		}
 	case system.OpGet:
 		return c.countMiss(c.node.Get(ctx, c.index, c.key()))
 	case system.OpRead:

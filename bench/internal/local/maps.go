@@ -9,6 +9,7 @@ import (
 	cmap "github.com/orcaman/concurrent-map/v2"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/bench/internal/process"
 )
 
 type imdgoCache[V any] struct {
@@ -18,6 +19,23 @@ type imdgoCache[V any] struct {
 }
 
 func newImdgo[V any](int) (Cache[V], error) { return openImdgo[V]() }
+
+// newImdgoMember returns the only member of a cluster that other nodes could join. Unlike a cache without
+// members, it has to check on each hit of GetOrLoad whether it may have missed an invalidation.
+func newImdgoMember[V any](int) (Cache[V], error) {
+	addrs, err := process.FreePorts(1)
+	if err != nil {
+		return nil, err
+	}
+	c, err := openImdgo[V](imdgo.WithMembers(addrs[0]), imdgo.WithBindAddr(addrs[0]))
+	if err != nil {
+		return nil, err
+	}
+	if err := c.cache.WaitReady(context.Background()); err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
 
 func openImdgo[V any](opts ...imdgo.Option) (*imdgoCache[V], error) {
 	cache, err := imdgo.New(append(opts, imdgo.WithLogger(slog.New(slog.DiscardHandler)))...)

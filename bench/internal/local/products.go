@@ -131,6 +131,8 @@ func (t valueType[V]) open(args ProductArgs) (Cache[V], error) {
 	switch {
 	case args.Kind != "imdgo":
 		return t.filled(func(n int) (Cache[V], error) { return newOtterOfKind[V](args.Kind, n) }, n)
+	case args.Budget == Default && args.Call == LoadHit:
+		return t.filled(newImdgoMember[V], n)
 	case args.Budget == Default:
 		return t.filled(newImdgo[V], n)
 	case args.Budget == Partial:

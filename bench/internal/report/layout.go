@@ -26,6 +26,7 @@ var loadTables = []struct {
 		"bytes, copied."},
 	{"insert", "Writes of new keys", "The baseline of a miss, which stores a new key too."},
 	{"miss", "Misses of GetOrLoad", "The load function returns immediately."},
+	{"invalidate", "Invalidations", "One key per call. The keys are not loaded again."},
 	{"read", "Linearizable reads", ""},
 	{"mixed", "Nine local reads per write", "Latencies cover both: p50 reflects reads, and p99 writes."},
 }

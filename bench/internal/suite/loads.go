@@ -48,6 +48,7 @@ var loadTitles = []struct {
 	{system.OpSetMany, "writes in batches of 100"},
 	{system.OpInsert, "writes of new keys"},
 	{system.OpMiss, "misses of GetOrLoad"},
+	{system.OpInvalidate, "invalidations"},
 	{system.OpGet, "local reads"},
 	{system.OpRead, "linearizable reads"},
 	{system.OpMixed, "nine local reads per write"},
@@ -60,9 +61,10 @@ func (r *Run) loadStages() (stages []stage) {
 		if len(cases) == 0 {
 			continue
 		}
+		needsLoader := l.op == system.OpInsert || l.op == system.OpMiss || l.op == system.OpInvalidate
 		supports := func(s system.System, _ int) bool {
 			_, unsupported := s.Unsupported[l.op]
-			return !unsupported && (s.Loads || (l.op != system.OpMiss && l.op != system.OpInsert))
+			return !unsupported && (s.Loads || !needsLoader)
 		}
 		run := func(ctx context.Context, c *cluster, round int) error { return r.loadAll(ctx, c, cases, round) }
 		stages = append(stages, stage{string(l.op), l.title, r.options.Rounds,

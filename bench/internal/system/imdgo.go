@@ -83,6 +83,10 @@ func (n *imdgoNode) GetOrLoad(ctx context.Context, key string, value []byte) ([]
 	return n.entries.GetOrLoad(ctx, key, func(context.Context, string) ([]byte, error) { return value, nil })
 }
 
+func (n *imdgoNode) Invalidate(ctx context.Context, key string) error {
+	return n.entries.Invalidate(ctx, key)
+}
+
 func (n *imdgoNode) Read(ctx context.Context, _ int, key string) ([]byte, error) {
 	e, err := n.entries.GetEntry(ctx, key, imdgo.Linearizable)
 	if errors.Is(err, imdgo.ErrNotFound) {

@@ -67,6 +67,10 @@ func (n *partitionedNode) GetOrLoad(ctx context.Context, key string, value []byt
 	return n.entries.GetOrLoad(ctx, key, func(context.Context, string) ([]byte, error) { return value, nil })
 }
 
+func (n *partitionedNode) Invalidate(ctx context.Context, key string) error {
+	return n.entries.Invalidate(ctx, key)
+}
+
 func (n *partitionedNode) Read(ctx context.Context, _ int, key string) ([]byte, error) {
 	e, err := n.entries.GetEntry(ctx, key, imdgo.Linearizable)
 	if errors.Is(err, imdgo.ErrNotFound) {

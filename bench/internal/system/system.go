@@ -37,6 +37,8 @@ type Node interface {
 type Loader interface {
 	// GetOrLoad returns the value under key, and stores value if there is none.
 	GetOrLoad(ctx context.Context, key string, value []byte) ([]byte, error)
+	// Invalidate removes the value under key from all nodes.
+	Invalidate(ctx context.Context, key string) error
 }
 
 // ErrUnsupported is returned for an operation that a system does not support.
@@ -96,6 +98,8 @@ const (
 	OpGet     Op = "get"     // a local read
 	OpRead    Op = "read"    // a linearizable read
 	OpMixed   Op = "mixed"   // nine local reads per write
+
+	OpInvalidate Op = "invalidate" // an invalidation of one key
 )
 
 // All lists the systems, imdgo first.
