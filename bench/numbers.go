@@ -12,6 +12,7 @@ import (
 // readmeRuns lists the flags of each run that -numbers performs. Together they must take at most eight minutes.
 var readmeRuns = []string{
 	"-cases queries -systems imdgo",
+	"-cases incident -systems imdgo",
 	"-cases zipf/small,zipf/full -rounds 5 -duration 500ms -systems imdgo",
 	"-cases uniform/full,uniform/partial,single,heap -rounds 3 -duration 300ms -systems imdgo",
 	"-cases get/leader -callers 1 -rounds 3 -duration 400ms -systems redis",

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -21,8 +22,10 @@ type loader = func(ctx context.Context, key string) (string, error)
 
 // instance is the cache of one instance of the service.
 type instance struct {
-	get   func(ctx context.Context, key string, load loader) (string, error)
-	close func() error
+	get    func(ctx context.Context, key string, load loader) (string, error)
+	expire func(ctx context.Context, key string, ttl time.Duration) error
+	close  func() error
+	crash  func() // stops the cache without a word to the other instances
 }
 
 // deployment opens the caches of a workload.
@@ -61,9 +64,14 @@ func (d deployment) open(ctx context.Context, i int) (*instance, error) {
 }
 
 func (d deployment) openImdgo(ctx context.Context, name string) (*instance, error) {
-	cache, err := imdgo.New(imdgo.WithMembers(d.members...), imdgo.WithBindAddr(name),
+	d.network.Revive(name)
+	opts := []imdgo.Option{imdgo.WithMembers(d.members...), imdgo.WithBindAddr(name),
 		imdgo.WithNetwork(d.network.Node(name)), imdgo.WithInsecure(), imdgo.WithMemoryBytes(d.workload.Memory),
-		imdgo.WithLogger(slog.New(slog.DiscardHandler)))
+		imdgo.WithLogger(slog.New(slog.DiscardHandler))}
+	if d.workload.DataDir != "" {
+		opts = append(opts, imdgo.WithDataDir(filepath.Join(d.workload.DataDir, name)))
+	}
+	cache, err := imdgo.New(opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -73,10 +81,20 @@ func (d deployment) openImdgo(ctx context.Context, name string) (*instance, erro
 	if err = errors.Join(err, cache.WaitReady(ctx)); err != nil {
 		return nil, errors.Join(err, cache.Close())
 	}
-	get := func(ctx context.Context, key string, load loader) (string, error) {
-		return rows.GetOrLoad(ctx, key, load)
-	}
-	return &instance{get, cache.Close}, nil
+	return &instance{
+		get: func(ctx context.Context, key string, load loader) (string, error) {
+			return rows.GetOrLoad(ctx, key, load)
+		},
+		expire: func(ctx context.Context, key string, ttl time.Duration) error {
+			_, err := rows.Expire(ctx, key, ttl)
+			return err
+		},
+		close: cache.Close,
+		crash: func() {
+			d.network.Kill(name)
+			_ = cache.Close() // only ends the goroutines, and may fail for lack of a network
+		},
+	}, nil
 }
 
 // otterOverhead approximates otter's heap per entry, excluding the key and the value; the benchmark case "heap"
@@ -93,11 +111,18 @@ func (d deployment) openOtter() (*instance, error) {
 	if err != nil {
 		return nil, err
 	}
-	get := func(ctx context.Context, key string, load loader) (string, error) {
-		return cache.Get(ctx, key, otter.LoaderFunc[string, string](load))
-	}
-	return &instance{get, func() error {
-		cache.StopAllGoroutines()
-		return nil
-	}}, nil
+	return &instance{
+		get: func(ctx context.Context, key string, load loader) (string, error) {
+			return cache.Get(ctx, key, otter.LoaderFunc[string, string](load))
+		},
+		expire: func(_ context.Context, key string, ttl time.Duration) error {
+			cache.SetExpiresAfter(key, ttl)
+			return nil
+		},
+		close: func() error {
+			cache.StopAllGoroutines()
+			return nil
+		},
+		crash: func() { cache.StopAllGoroutines() },
+	}, nil
 }

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -21,9 +22,8 @@ import (
 
 // Parameters common to all workloads.
 const (
-	requestInterval = time.Millisecond // between requests to the service as a whole
-	zipfExponent    = 0.9
-	keySize         = 16 // length of a load.Key, in bytes
+	zipfExponent = 0.9
+	keySize      = 16 // length of a load.Key, in bytes
 )
 
 // A Workload describes a service and its traffic. Each request reads one key on a random instance.
@@ -34,19 +34,53 @@ type Workload struct {
 	ValueSize int
 	Memory    int64 // budget of each instance, in bytes
 	TTL       time.Duration
-	Preload   bool // every instance reads every key before the first request
-	Warmup    int  // unmeasured requests that are sent first; with otter, multiplied by Instances
-	Requests  int  // measured requests
-	Restart   bool // each instance is restarted once during the measurement, at even intervals
+	Rate      int    // requests per second to the service as a whole
+	Preload   bool   // every instance reads every key before the first request
+	Aged      bool   // the preloaded entries expire at random times within the TTL, as in a long-running service
+	Warmup    int    // unmeasured requests that are sent first; with otter, multiplied by Instances
+	Requests  int    // measured requests
+	Stops     []Stop // in chronological order
+	DataDir   string // if set, the parent of imdgo's data directories
 }
 
-// Measure runs w in virtual time, and returns the number of queries per 1,000 requests.
-func Measure(t *testing.T, w Workload) (perThousand float64, err error) {
-	synctest.Test(t, func(t *testing.T) { perThousand, err = measure(t.Context(), w) })
-	return perThousand, err
+// A Stop takes an instance out of service during the measurement. At least one instance must remain.
+type Stop struct {
+	Instance int
+	At       time.Duration // since the first measured request
+	Down     time.Duration // until the instance starts again, at the same address; may exceed the measurement
+	Crash    bool          // the process exits without closing its cache
 }
 
-func measure(ctx context.Context, w Workload) (perThousand float64, err error) {
+// Rollout returns the stops that restart n instances, one per interval.
+func Rollout(n int, interval time.Duration, crash bool) []Stop {
+	stops := make([]Stop, n)
+	for i := range stops {
+		stops[i] = Stop{Instance: i, At: time.Duration(i) * interval, Crash: crash}
+	}
+	return stops
+}
+
+// A Result holds the number of database queries in each second of the measurement.
+type Result []int
+
+// Total returns the number of all queries.
+func (r Result) Total() (total int) {
+	for _, n := range r {
+		total += n
+	}
+	return total
+}
+
+// Peak returns the highest number of queries in one second.
+func (r Result) Peak() int { return slices.Max(r) }
+
+// Measure runs w in virtual time.
+func Measure(t *testing.T, w Workload) (r Result, err error) {
+	synctest.Test(t, func(t *testing.T) { r, err = measure(t.Context(), w) })
+	return r, err
+}
+
+func measure(ctx context.Context, w Workload) (r Result, err error) {
 	s := newService(w)
 	defer func() { err = errors.Join(err, s.close()) }()
 	var starting errgroup.Group
@@ -54,23 +88,17 @@ func measure(ctx context.Context, w Workload) (perThousand float64, err error) {
 		starting.Go(func() error { return s.start(ctx, i) })
 	}
 	if err := starting.Wait(); err != nil {
-		return 0, err
+		return nil, err
 	}
 	if w.Preload {
 		if err := s.preload(ctx); err != nil {
-			return 0, err
+			return nil, err
 		}
 	}
-	if err := s.serve(ctx, w.Warmup*s.independentCaches()); err != nil {
-		return 0, err
+	if _, err := s.serve(ctx, w.Warmup*s.independentCaches(), nil); err != nil {
+		return nil, err
 	}
-	before := s.queries.Load()
-	if w.Restart {
-		err = s.rollingRestart(ctx)
-	} else {
-		err = s.serve(ctx, w.Requests)
-	}
-	return 1000 * float64(s.queries.Load()-before) / float64(w.Requests), err
+	return s.serve(ctx, w.Requests, w.Stops)
 }
 
 // service is a set of instances with a load balancer and a database.
@@ -80,7 +108,7 @@ type service struct {
 	ready   []atomic.Pointer[instance] // nil while an instance receives no requests
 	nextKey func() int                 // draws the index of the next key to request
 	routing *rand.Rand                 // picks the instance for each request
-	queries atomic.Int64               // number of database queries so far
+	queries atomic.Int64               // number of database queries that no Result holds yet
 }
 
 func newService(w Workload) *service {
@@ -136,34 +164,76 @@ func (s *service) preload(ctx context.Context) error {
 			}
 		}
 	}
+	if s.Aged {
+		return s.age(ctx)
+	}
 	return nil
 }
 
-// serve sends n requests at a fixed rate, each to a random instance that is ready.
-func (s *service) serve(ctx context.Context, n int) error {
+// age makes the entries look as if they had been loaded at random times during the last TTL.
+func (s *service) age(ctx context.Context) error {
+	time.Sleep(time.Minute) // imdgo reloads no younger entry, so all would become due together
+	random := rand.New(rand.NewPCG(5, 6))
+	for i := range s.independentCaches() {
+		in := s.ready[i].Load()
+		for key := range uint64(s.Keys) {
+			remaining := s.TTL - time.Duration(random.Int64N(int64(s.TTL)))
+			if err := in.expire(ctx, load.Key(key), remaining); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// serve sends n requests at a fixed rate, each to a random instance that is ready, and performs the stops
+// between them.
+func (s *service) serve(ctx context.Context, n int, stops []Stop) (r Result, err error) {
+	interval := time.Second / time.Duration(s.Rate)
+	length := time.Duration(n) * interval
+	var restarts errgroup.Group
+	defer func() { err = errors.Join(err, restarts.Wait()) }()
+	r = make(Result, (length+time.Second-1)/time.Second)
+	s.queries.Store(0)
 	start := time.Now()
-	for i := range n {
-		time.Sleep(time.Until(start.Add(time.Duration(i+1) * requestInterval)))
-		var in *instance
-		for in == nil {
-			in = s.ready[s.routing.IntN(s.Instances)].Load()
+	for at := time.Duration(0); at < length; at += interval {
+		time.Sleep(time.Until(start.Add(at)))
+		for len(stops) > 0 && stops[0].At <= at {
+			stop := stops[0]
+			stops = stops[1:]
+			old := s.ready[stop.Instance].Swap(nil)
+			if old == nil {
+				return nil, fmt.Errorf("instance %d is not ready at its stop after %v", stop.Instance, stop.At)
+			}
+			restarts.Go(func() error { return s.restart(ctx, old, stop, length) })
 		}
-		if err := s.request(ctx, in, s.nextKey()); err != nil {
-			return err
+		if err := s.request(ctx, s.pick(), s.nextKey()); err != nil {
+			return nil, err
 		}
+		r[at/time.Second] += int(s.queries.Swap(0))
 	}
-	return nil
+	return r, nil
 }
 
-// rollingRestart replaces one instance at a time, while the others serve the requests.
-func (s *service) rollingRestart(ctx context.Context) error {
-	for i := range s.Instances {
-		old := s.ready[i].Swap(nil)
-		var restarting errgroup.Group
-		restarting.Go(func() error { return errors.Join(old.close(), s.start(ctx, i)) })
-		if err := errors.Join(s.serve(ctx, s.Requests/s.Instances), restarting.Wait()); err != nil {
-			return err
-		}
+// pick returns a random instance that is ready.
+func (s *service) pick() (in *instance) {
+	for in == nil {
+		in = s.ready[s.routing.IntN(s.Instances)].Load()
 	}
-	return nil
+	return in
+}
+
+// restart stops old, and starts its successor unless the measurement, of the given length, is over by then.
+func (s *service) restart(ctx context.Context, old *instance, stop Stop, length time.Duration) error {
+	returns := time.Now().Add(stop.Down)
+	if stop.Crash {
+		old.crash()
+	} else if err := old.close(); err != nil {
+		return err
+	}
+	if stop.Down >= length-stop.At {
+		return nil
+	}
+	time.Sleep(time.Until(returns))
+	return s.start(ctx, stop.Instance)
 }

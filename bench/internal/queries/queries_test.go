@@ -1,7 +1,6 @@
 package queries
 
 import (
-	"math"
 	"testing"
 	"time"
 )
@@ -11,20 +10,20 @@ import (
 func TestMeasure(t *testing.T) {
 	for name, c := range map[string]struct {
 		workload     Workload
-		imdgo, otter float64 // expected number of queries
+		imdgo, otter int // expected number of queries
 	}{
 		"cold start": {Workload{TTL: time.Hour}, 1, 3},
 		"warm":       {Workload{TTL: time.Hour, Warmup: 100}, 0, 0},
 		"expiry":     {Workload{TTL: 2500 * time.Millisecond}, 3, 9},
-		"restart":    {Workload{TTL: time.Hour, Preload: true, Restart: true}, 0, 3},
+		"restart":    {Workload{TTL: time.Hour, Preload: true, Stops: Rollout(3, 2*time.Second, false)}, 0, 3},
 	} {
-		for cache, want := range map[string]float64{"imdgo": c.imdgo, "otter": c.otter} {
+		for cache, want := range map[string]int{"imdgo": c.imdgo, "otter": c.otter} {
 			t.Run(name+"/"+cache, func(t *testing.T) {
 				w := c.workload
 				w.Cache, w.Instances, w.Keys, w.ValueSize, w.Memory, w.Requests = cache, 3, 1, 100, 32<<20, 6000
-				perThousand, err := Measure(t, w)
-				if got := math.Round(perThousand * 6); err != nil || got != want {
-					t.Errorf("%v queries, %v; want %v", got, err, want)
+				w.Rate = 1000
+				if got, err := Measure(t, w); err != nil || got.Total() != want {
+					t.Errorf("%v queries, %v; want %v", got.Total(), err, want)
 				}
 			})
 		}
@@ -34,9 +33,9 @@ func TestMeasure(t *testing.T) {
 func TestMemoryLimitsBothCaches(t *testing.T) {
 	for _, cache := range Caches {
 		w := Workload{Cache: cache, Instances: 1, Keys: 1000, ValueSize: 10_000, Memory: 4 << 20, TTL: time.Hour,
-			Preload: true, Requests: 1000}
-		if got, err := Measure(t, w); err != nil || got < 50 {
-			t.Errorf("%s: got %v queries per 1,000 requests, %v; want at least 50", cache, got, err)
+			Rate: 1000, Preload: true, Requests: 1000}
+		if got, err := Measure(t, w); err != nil || got.Total() < 50 {
+			t.Errorf("%s: got %v queries per 1,000 requests, %v; want at least 50", cache, got.Total(), err)
 		}
 	}
 }

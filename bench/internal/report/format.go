@@ -59,7 +59,7 @@ func (m Metric) Format(v float64) string {
 		return Count(v) + " B"
 	case Resident, LiveHeap:
 		return formatInt(v/(1<<20)) + " MiB"
-	case Collections, Queries:
+	case Collections, Queries, TotalQueries, PeakQueries:
 		return formatInt(v)
 	case CorePercent, IdleLeader, IdleOther:
 		return fmt.Sprintf("%.2f %%", v)

@@ -33,7 +33,7 @@ var loadTables = []struct {
 
 // tables returns all non-empty tables.
 func (r *Report) tables() (all []table) {
-	all = append(all, r.queriesTable())
+	all = append(all, r.queriesTable(), r.incidentTable())
 	for _, l := range loadTables {
 		all = append(all, r.loadTable(l.op, l.title, l.caption))
 	}

@@ -51,6 +51,10 @@ const (
 	Queries     Metric = "queries per 1,000 requests"
 	LiveHeap    Metric = "live heap bytes"
 
+	// Metrics of the incidents.
+	TotalQueries Metric = "queries"
+	PeakQueries  Metric = "most queries in a second"
+
 	// Metrics of the scale cases, which vary the cluster size. "Other" is the mean over all nodes but the
 	// leader.
 	LeaderCPU  Metric = "leader's cpu ns per write"

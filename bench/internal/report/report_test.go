@@ -109,6 +109,24 @@ func TestRatioComparesTheSameRound(t *testing.T) {
 	}
 }
 
+func TestIncidentsAreComparedWithTheSameCacheUndisturbed(t *testing.T) {
+	r := new(Report)
+	r.Add(Undisturbed, imdgoName, TotalQueries, 100)
+	r.Add(Undisturbed, "otter", TotalQueries, 500)
+	r.Add("incident/dead", imdgoName, TotalQueries, 2100)
+	r.Add("incident/dead", imdgoName, PeakQueries, 40)
+	r.Add("incident/dead", "otter", TotalQueries, 400)
+	want := [][]string{
+		{"None", "imdgo", "100", "", ""},
+		{"None", "otter", "500", "", ""},
+		{"A dead member", "imdgo", "2,100", "2,000", "40"},
+		{"A dead member", "otter", "400", "-100", ""},
+	}
+	if got := r.incidentTable().rows; !reflect.DeepEqual(got, want) {
+		t.Errorf("rows = %q, want %q", got, want)
+	}
+}
+
 func TestSVGIsWellFormed(t *testing.T) {
 	for name, r := range map[string]*Report{"sample": sample(), "nothing": {}} {
 		var out bytes.Buffer

@@ -63,7 +63,7 @@ func formatRow(row []string, widths []int) string {
 }
 
 func isNumeric(text string) bool {
-	return text != "" && strings.ContainsRune("0123456789(", rune(text[0]))
+	return text != "" && strings.ContainsRune("0123456789(-", rune(text[0]))
 }
 
 func (r *Report) formatVersions() string {

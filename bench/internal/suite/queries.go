@@ -2,7 +2,9 @@ package suite
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"slices"
 	"time"
@@ -18,36 +20,53 @@ import (
 var queryCases = []struct {
 	name, title string
 	workload    queries.Workload
+	rollout     bool // the instances restart one at a time, at even intervals
 }{
-	{"queries/expiry", "database queries when entries expire", queries.Workload{
-		Keys: 3000, ValueSize: 100, Memory: 32 << 20, TTL: 15 * time.Second, Warmup: 30_000, Requests: 30_000}},
-	{"queries/restart", "database queries during a rolling restart", queries.Workload{
-		Keys: 3000, ValueSize: 100, Memory: 32 << 20, TTL: time.Hour, Preload: true, Restart: true, Requests: 30_000}},
-	{"queries/memory", "database queries when the data does not fit", queries.Workload{
-		Keys: 30_000, ValueSize: 10_000, Memory: 32 << 20, TTL: time.Hour, Warmup: 30_000, Requests: 30_000}},
+	{"queries/expiry", "database queries when entries expire",
+		queries.Workload{Keys: 3000, ValueSize: 100, TTL: 15 * time.Second, Warmup: 30_000}, false},
+	{"queries/restart", "database queries during a rolling restart",
+		queries.Workload{Keys: 3000, ValueSize: 100, TTL: time.Hour, Preload: true}, true},
+	{"queries/memory", "database queries when the data does not fit",
+		queries.Workload{Keys: 30_000, ValueSize: 10_000, TTL: time.Hour, Warmup: 30_000}, false},
 }
 
 // queryInstances lists the numbers of service instances to simulate.
 var queryInstances = []int{3, 10}
 
+// queryMemory is the memory of each instance's cache, in bytes.
+const queryMemory = 32 << 20
+
 // queryStages returns the stages that count database queries. They run in virtual time, so one round suffices.
 func (r *Run) queryStages() (stages []stage) {
+	const seconds = 30
 	for _, c := range queryCases {
 		for _, n := range queryInstances {
 			name := fmt.Sprintf("%s/%d", c.name, n)
+			if !r.selected(name) {
+				continue
+			}
 			w := c.workload
 			w.Instances = n
-			if r.selected(name) {
-				stages = append(stages, stage{name, c.title, 1,
-					func(ctx context.Context, _ int) error { return r.countQueries(ctx, name, w) }})
+			w.Memory = queryMemory
+			w.Rate = 1000
+			w.Requests = seconds * w.Rate
+			if c.rollout {
+				w.Stops = queries.Rollout(n, seconds*time.Second/time.Duration(n), false)
 			}
+			record := func(kind string, result queries.Result) {
+				perThousand := 1000 * float64(result.Total()) / float64(w.Requests)
+				r.report.Add(name, kind, report.Queries, perThousand)
+				r.progress("  %-21s %.0f per 1,000 requests", kind, perThousand)
+			}
+			stages = append(stages, stage{name, c.title, 1,
+				func(ctx context.Context, _ int) error { return r.countQueries(ctx, w, record) }})
 		}
 	}
 	return stages
 }
 
-// countQueries runs w with each selected cache, in a process of its own.
-func (r *Run) countQueries(ctx context.Context, name string, w queries.Workload) error {
+// countQueries runs w with each selected cache, in a process of its own, and passes the results to record.
+func (r *Run) countQueries(ctx context.Context, w queries.Workload, record func(kind string, _ queries.Result)) error {
 	for _, kind := range r.options.Caches {
 		w.Cache = baseName(kind)
 		if !slices.Contains(queries.Caches, w.Cache) {
@@ -57,13 +76,15 @@ func (r *Run) countQueries(ctx context.Context, name string, w queries.Workload)
 		if err != nil {
 			return err
 		}
-		count, err := process.Call[float64](ctx, p, queries.OpMeasure, w)
+		result, err := process.Call[queries.Result](ctx, p, queries.OpMeasure, w)
 		p.Kill()
+		if w.DataDir != "" { // the next cache may be another build of imdgo
+			err = errors.Join(err, os.RemoveAll(w.DataDir))
+		}
 		if err != nil {
 			return err
 		}
-		r.report.Add(name, kind, report.Queries, count)
-		r.progress("  %-21s %.0f per 1,000 requests", kind, count)
+		record(kind, result)
 	}
 	return nil
 }

@@ -1,0 +1,73 @@
+package suite
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"github.com/inelpandzic/imdgo/bench/internal/queries"
+	"github.com/inelpandzic/imdgo/bench/internal/report"
+)
+
+// The parameters of the incidents. README.md and the caption in package report quote them.
+const (
+	incidentInstances = 5
+	incidentRate      = 200 // requests per second
+	// incidentLength covers the 15 minutes for which a dead member with a data directory stays in the cluster.
+	incidentLength = 20 * time.Minute
+	// rolloutInterval is the minReadySeconds of the Kubernetes manifests.
+	rolloutInterval = 45 * time.Second
+	// Kubernetes restarts a crashed container after a delay that doubles from minBackoff to maxBackoff.
+	minBackoff = 10 * time.Second
+	maxBackoff = 5 * time.Minute
+)
+
+// incidents are the cases that count the database queries after instances stop.
+var incidents = []struct {
+	name     string
+	stops    []queries.Stop
+	dataDirs bool
+}{
+	{report.Undisturbed, nil, false},
+	{"incident/rollout", queries.Rollout(incidentInstances, rolloutInterval, false), false},
+	{"incident/unclosed", queries.Rollout(incidentInstances, rolloutInterval, true), false},
+	{"incident/crash", []queries.Stop{{Down: minBackoff, Crash: true}}, false},
+	{"incident/loop", crashLoop(), false},
+	{"incident/dead", []queries.Stop{{Down: incidentLength, Crash: true}}, false},
+	{"incident/datadir", []queries.Stop{{Down: incidentLength, Crash: true}}, true},
+}
+
+// crashLoop returns the stops of an instance that crashes 30 s after each start.
+func crashLoop() (stops []queries.Stop) {
+	const uptime = 30 * time.Second
+	backoff := minBackoff
+	for at := time.Duration(0); at < incidentLength; {
+		stops = append(stops, queries.Stop{At: at, Down: backoff, Crash: true})
+		at += backoff + uptime
+		backoff = min(2*backoff, maxBackoff)
+	}
+	return stops
+}
+
+// incidentStages returns the stages of the selected incidents. They run in virtual time, so one round suffices.
+func (r *Run) incidentStages() (stages []stage) {
+	for _, c := range incidents {
+		if !r.selected(c.name) {
+			continue
+		}
+		w := queries.Workload{Instances: incidentInstances, Keys: 2000, ValueSize: 100, Memory: queryMemory,
+			TTL: time.Hour, Rate: incidentRate, Preload: true, Aged: true,
+			Requests: incidentRate * int(incidentLength/time.Second), Stops: c.stops}
+		if c.dataDirs {
+			w.DataDir = filepath.Join(r.dir, "incident")
+		}
+		record := func(kind string, result queries.Result) {
+			r.report.Add(c.name, kind, report.TotalQueries, float64(result.Total()))
+			r.report.Add(c.name, kind, report.PeakQueries, float64(result.Peak()))
+			r.progress("  %-21s %d queries, at most %d per second", kind, result.Total(), result.Peak())
+		}
+		stages = append(stages, stage{c.name, report.IncidentLabels[c.name], 1,
+			func(ctx context.Context, _ int) error { return r.countQueries(ctx, w, record) }})
+	}
+	return stages
+}
