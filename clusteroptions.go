@@ -192,7 +192,8 @@ func WithMaxVoters(n int) Option {
 
 // WithDeadMemberTimeout sets how long a member may be unreachable before the leader removes it. The
 // default is 1 minute, or 15 minutes with a data directory; 0 means never. If the nodes disagree,
-// the leader's value applies.
+// the leader's value applies. Until a crashed member is removed or restarts, [Map.GetOrLoad] reloads
+// the keys in use every minute.
 //
 // Regardless of this timeout, a dead voter is demoted within seconds if another member can replace
 // it. Otherwise it counts as a missing voter until it is removed. The leader removes one member at

@@ -32,7 +32,12 @@
 //
 // Neither call fails because the cluster is unavailable: without a leader, they work as in a local
 // cache. Do not call Set after the commit, because two instances could update the database in one
-// order and the cache in the other. Keep a TTL, because a process can die between the two steps.
+// order and the cache in the other.
+//
+// In a healthy cluster, no instance serves the old value once Invalidate returns. If an invalidation
+// is lost, because an instance crashes or is cut off, GetOrLoad reloads within a minute. So each exit
+// without [Cache.Close] reloads the keys in use, and after a minute without a quorum, GetOrLoad needs
+// the database. A process that is not a member is not covered until it joins, so keep a TTL.
 //
 // If a value is built from several rows, tag it with [TagsFunc]. [Cache.InvalidateTags] then removes
 // everything that was built from a row.

@@ -180,7 +180,8 @@ func WithMaxValueSize(bytes int) Option {
 //
 // Reads are unaffected. A write returns once a quorum has synced it to disk, and concurrent writes
 // share a sync. Close keeps the node in the cluster; [Cache.Leave] removes it and empties the
-// directory.
+// directory. After a full stop of over a minute, GetOrLoad reloads its values, unless the map has a
+// longer [MaxStaleness].
 //
 // # Disk usage
 //

@@ -213,8 +213,7 @@ func (m *Monitor) recordLoss(reason error) {
 	if entries == 0 {
 		return
 	}
-	m.log.Error("discarding local cache entries, because the cluster lost writes; "+
-		"after a merge, clear the maps that must not be stale",
+	m.log.Error("discarding local cache entries, because the cluster lost writes",
 		"event", "entries_lost", "entries", entries, "reason", reason)
 	m.losses.mu.Lock()
 	defer m.losses.mu.Unlock()

@@ -230,9 +230,9 @@ func (s *Status) handshakeFailures() []string {
 }
 
 // entriesLostFormat is the text of the entries_lost problem.
-const entriesLostFormat = "the cluster lost the %v entries of %s at %s UTC: %s. After a merge, clear the maps " +
-	"that must not be stale, because invalidations were lost too. To keep the entries after a crash, use " +
-	"WithDataDir, or WithUncleanRecovery if they may be stale"
+const entriesLostFormat = "the cluster lost the %v entries of %s at %s UTC: %s. GetOrLoad reloads its values, " +
+	"but explicit writes are lost, and after a merge, deleted entries can reappear. To keep the entries after a " +
+	"crash, use WithDataDir, or WithUncleanRecovery if they may be stale"
 
 // pastLosses returns an entries_lost problem for each recent entries_lost event, so that a loss is still
 // reported after the process that detected it has exited. It omits the losses that are already in reported.

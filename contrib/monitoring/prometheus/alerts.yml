@@ -94,12 +94,12 @@ groups:
           summary: The p99 write latency of the imdgo cluster of {{ $labels.job }} is {{ $value | humanizeDuration }}.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#slow-writes
 
-      # Counts clusters instead of entries, because a merge loses invalidations even if no entry is lost.
+      # Counts clusters instead of entries, because a merge loses deletions even if no entry is lost.
       - alert: ImdgoWritesLost
         expr: max by (job) (increase(imdgo_clusters_abandoned_total[1h])) > 0
         labels: {severity: critical}
         annotations:
-          summary: The imdgo cluster of {{ $labels.job }} may have lost writes in a crash or a split brain. After a split brain, it may serve stale values.
+          summary: The imdgo cluster of {{ $labels.job }} may have lost writes in a crash or a split brain. After a split brain, deleted entries may have reappeared.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#entries_lost
 
       - alert: ImdgoClusterRecovered

@@ -138,5 +138,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: shop}
             exp_annotations:
-              summary: The imdgo cluster of shop may have lost writes in a crash or a split brain. After a split brain, it may serve stale values.
+              summary: The imdgo cluster of shop may have lost writes in a crash or a split brain. After a split brain, deleted entries may have reappeared.
               runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#entries_lost
