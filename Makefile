@@ -34,7 +34,7 @@ export GOLANGCI_LINT_CACHE := $(CURDIR)/.bin/lint-cache
 	@mv $@.tmp/* $@ && rmdir $@.tmp
 
 # The nested modules. Targets use the last element of the path: "make test/otel lint/otel" checks one module.
-MODULES      := bench contrib/otel contrib/prometheus examples/stores test/compat test/system
+MODULES      := bench contrib/otel contrib/prometheus examples/catalog examples/stores test/compat test/system
 MODULE_NAMES := $(notdir $(MODULES))
 MODULE_DIR    = $(filter $* %/$*,$(MODULES))
 
@@ -166,7 +166,7 @@ VULNDB := .bin/vulndb-$(VULNDB_VERSION)
 
 .PHONY: vuln
 vuln: $(GOVULNCHECK) $(VULNDB) ## Check for reachable vulnerabilities in dependencies and in Go
-	for module in . contrib/otel contrib/prometheus; do \
+	for module in . contrib/otel contrib/prometheus examples/catalog; do \
 		$(GOVULNCHECK) -C $$module $(if $(VULNDB),-db "file://$(CURDIR)/$(VULNDB)") ./... || exit; \
 	done
 

@@ -8,6 +8,7 @@ updates:
       - /bench
       - /contrib/otel
       - /contrib/prometheus
+      - /examples/catalog
       - /examples/stores
       - /test/system
     # Raising these minimum versions breaks programs with other HashiCorp libraries; see docs/configuration.md.
