@@ -364,7 +364,7 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 // values of the caller's context. Put whatever the load needs, such as a tenant, into the key.
 //
 // An entry with a short TTL is due earlier, after nine tenths of that TTL. Its age counts from the last
-// write or Expire, except that a write which keeps the expiry time also keeps the age. A refreshed value
+// load or Set; Expire, Update, Increment and SetIfVersion keep the age. A refreshed value
 // receives the TTL of any other loaded value. The duration must be positive, and the map must be opened
 // with a longer [TTL], or with [TTLFunc] in place of a TTL.
 //

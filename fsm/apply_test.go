@@ -128,6 +128,7 @@ func FuzzApply(f *testing.F) {
 		del("k", "l"), deleteIfVersion("k", 1), setTTL("k", 7), clearMap(), declareTTL(3), barrier(),
 		command.AppendNoOp(nil), setTagged(sessions, "k", explicitTTL(5), "a", "b"), storeLoaded("m", 2, 1, "a"),
 		incrementTagged(sessions, "n", "a"), deleteTagged("a", "c"), clearTagged(),
+		checkIn(process("a", 1), 1), checkOut(process("a", 1)), reportLoss(process("a", 1)), loadedAt("m", 2, 1),
 	} {
 		f.Add(uint64(1), uint64(1), int64(0), int64(1), uint8(4), []byte(o))
 		f.Add(uint64(1), uint64(9), second, second, uint8(0), append(append([]byte(nil), o...), o...))

@@ -24,6 +24,9 @@ func (st *state) hash() uint64 {
 	if st.tagHistory.latest != 0 {
 		_, _ = d.Write(st.tagHistory.record())
 	}
+	if !st.coverage.isEmpty() {
+		_, _ = d.Write(st.coverage.record())
+	}
 	return d.Sum64()
 }
 

@@ -12,6 +12,7 @@
 //
 //	executor  performs the operations
 //	limiter   makes room for them: it expires and evicts entries, or defers and rejects writes
+//	ledger    records check-ins and gaps, in a [Coverage]
 //	origins   holds their results, so that each is performed only once
 //	worklist  tracks the maps that need maintenance
 //

@@ -57,8 +57,8 @@ func TestGoldenLog(t *testing.T) {
 	}
 	const want = "[code 1 code 10 code 11 code 12 code 2 code 3 code 4 code 5 code 6 code 7 code 8 code 9 declared " +
 		"expire first version kind 0 kind 1 kind 10 kind 11 kind 12 kind 13 kind 14 kind 15 kind 16 kind 17 kind 18 " +
-		"kind 19 kind 2 kind 20 kind 21 kind 23 kind 3 kind 4 kind 5 kind 6 kind 7 kind 8 kind 9 limit " +
-		"option 1 option 2 option 3 option 4 policy 0 policy 1 policy 2 policy 3 sum ttl explicit ttl kept " +
+		"kind 19 kind 2 kind 20 kind 21 kind 23 kind 24 kind 25 kind 3 kind 4 kind 5 kind 6 kind 7 kind 8 kind 9 " +
+		"limit option 1 option 2 option 3 option 4 policy 0 policy 1 policy 2 policy 3 sum ttl explicit ttl kept " +
 		"victims]"
 	if got := fmt.Sprint(slices.Sorted(maps.Keys(seen))); got != want {
 		t.Errorf("the golden log covers\n%s, want\n%s", got, want)
@@ -174,7 +174,11 @@ func rareOperations() [][]op {
 		{setTagged(pages, "a", noTTL, "x"), put(pages, "b", 1), invalidate(removeKeys(mapNamed(sessions.Name), "k")),
 			invalidate(removeTag("x"), removeKeys(pages, "b"), removeKeys(mapNamed("absent"), "k")),
 			invalidate(command.AppendClear(nil, 0, pages), command.AppendClear(nil, 0, mapNamed("absent")),
-				command.AppendClearTagged(nil, 0))}}
+				command.AppendClearTagged(nil, 0))},
+		{checkIn(a, 0), checkIn(b, 0), checkIn(process("c", 3), 0)},
+		{checkIn(a, command.MaxTime), retireAll(b), checkIn(process("c", 4), 0), checkOut(process("c", 4))},
+		slices.Repeat([]op{reportLoss(a)}, maxGaps),
+		{command.AppendCheckIn(nil, timeout, command.Claim{Process: a, Cluster: 2}), loadedAt("k", 1<<40, 1)}}
 }
 
 // The golden log has only small entries.

@@ -22,7 +22,7 @@ type KeyState struct {
 	Value *store.Value // nil if there is no entry; a non-nil Value may have expired
 	// Changed is the version of the key's last write or removal. Unless the key is tracked (see
 	// [History.Track]), it is only an upper bound, because removals are recorded in slots that several keys
-	// share.
+	// share. The end of a [Gap] counts as a removal of every key.
 	Changed uint64
 	Removed uint64 // like Changed, but ignores writes
 	Now     uint64 // version of the latest write to any key
@@ -40,6 +40,7 @@ func (h *History) keyState(name, key string) KeyState {
 	if exact, ok := h.tracker.last(nameHash(name), xxhash.Sum64String(key)); ok {
 		removed = exact
 	}
+	removed = max(removed, h.state.coverage.gapVersion())
 	k := KeyState{Changed: max(removed, written), Removed: removed, Now: h.state.version}
 	if e != nil {
 		k.Value = e.Value()
@@ -71,7 +72,8 @@ func (h *History) isUnchanged(op *command.Op, key []byte) bool {
 	if op.Since > 0 { // 0 means that the load started before the node knew any version
 		removed = max(removed, h.state.removals.firstVersion)
 	}
-	return max(removed, written) <= op.Since && h.state.liveVersion(e) <= op.OldVersion
+	return max(removed, written, h.state.coverage.gapVersion()) <= op.Since &&
+		h.state.liveVersion(e) <= op.OldVersion
 }
 
 // FirstInvalidation returns the version of the first invalidation of any of the tags after since, or 0 if

@@ -136,10 +136,10 @@ func (s *mapState) create(key string, v *store.Value) *store.Entry {
 }
 
 // setExpiry changes the expiry of e.
-func (s *mapState) setExpiry(e *store.Entry, expiry int64, birth store.Birth) {
+func (s *mapState) setExpiry(e *store.Entry, expiry int64) {
 	previous := e.Value().Expiry()
 	s.retentions.retain(e)
-	s.entries.SetExpiry(e, expiry, birth, s.state.clock)
+	s.entries.SetExpiry(e, expiry, s.state.clock)
 	if previous != 0 && e.Value().LiveAt(previous) {
 		for _, l := range s.table.logs {
 			if l.mapType == s.mapType {

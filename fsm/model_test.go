@@ -243,6 +243,9 @@ func (m *model) applyOp(r request) command.Result {
 	if exists && r.ttl.Keep && r.kind != command.SetMany && r.kind != command.SetTTL {
 		expiry, birth = e.expiry, e.birth
 	}
+	if exists && r.kind == command.SetIfVersion {
+		birth = e.birth
+	}
 	switch r.kind {
 	case command.Increment:
 		if exists && !r.target.Format.CanRead(e.format) {
@@ -254,6 +257,7 @@ func (m *model) applyOp(r request) command.Result {
 		if exists && value.Encoding(e.format.Encoding()) == value.Raw {
 			return command.Result{Code: command.NotInteger}
 		}
+		r.old = version
 		return m.increment(r, e.value, exists)
 	case command.SetIfAbsent, command.SetIfVersion:
 		if r.old != version && r.old != storedVersion {
@@ -301,10 +305,7 @@ func (m *model) applyOp(r request) command.Result {
 		if !exists {
 			return command.Result{Code: command.ConditionFailed}
 		}
-		if expiry == 0 {
-			birth = e.birth
-		}
-		mm.entries[r.key] = modelEntry{e.version, expiry, e.value, e.format, birth}
+		mm.entries[r.key] = modelEntry{e.version, expiry, e.value, e.format, e.birth}
 		return command.Result{Code: command.Applied, Version: e.version}
 	case command.Clear:
 		m.version++
@@ -375,7 +376,7 @@ func (m *model) increment(r request, old string, exists bool) command.Result {
 		return command.Result{Code: command.Overflow}
 	}
 	encoded, _ := value.Marshal(sum)
-	r.kind, r.value = command.Set, string(encoded)
+	r.kind, r.value = command.SetIfVersion, string(encoded)
 	result := m.applyOp(r)
 	if result.Code == command.Applied {
 		result.Version = sum
@@ -535,7 +536,7 @@ func (r request) encode() op {
 	case command.SetMany, command.SetManyIfUnchanged:
 		dst := command.AppendSetMany(nil, r.timeout, r.target, r.ttl, len(r.pairs))
 		if r.kind == command.SetManyIfUnchanged {
-			dst = command.AppendSetManyIfUnchanged(nil, r.timeout, r.target, r.old, r.since, 0, r.ttl, len(r.pairs))
+			dst = command.AppendSetManyIfUnchanged(nil, r.timeout, r.target, r.old, r.since, 0, 0, r.ttl, len(r.pairs))
 		}
 		for _, p := range r.pairs {
 			dst = command.AppendPair(dst, p[0], []byte(p[1]), r.pairTTLs[p[0]], nil)

@@ -23,6 +23,7 @@ type executor struct {
 	limiter  *limiter
 	history  *History
 	registry *Registry
+	ledger   ledger
 
 	buffer        []byte        // reused to encode the result of each Increment
 	invalidations atomic.Uint64 // entries removed by tag
@@ -42,7 +43,11 @@ func (x *executor) applyOp(op *command.Op) command.Result {
 	case command.Register:
 		return x.registry.register(op)
 	case command.Retire:
-		return x.registry.retire(op)
+		return x.retire(op)
+	case command.CheckIn:
+		return x.ledger.checkIn(op.Claim())
+	case command.ReportLoss:
+		return x.ledger.reportLoss(op.Loss())
 	case command.Override:
 		return x.registry.override(op)
 	case command.SetOptions:
@@ -93,6 +98,16 @@ func (x *executor) applyOp(op *command.Op) command.Result {
 	}
 }
 
+func (x *executor) retire(op *command.Op) command.Result {
+	retired := make(map[command.Process]bool)
+	for p := range op.Processes() {
+		retired[p] = true
+	}
+	x.registry.retire(retired)
+	x.ledger.retire(retired)
+	return command.Result{Code: command.Applied}
+}
+
 func (x *executor) set(s *mapState, op *command.Op) command.Result {
 	e := s.find(op.Key)
 	if op.Kind != command.Set && op.Kind != command.Increment {
@@ -119,10 +134,14 @@ func (x *executor) set(s *mapState, op *command.Op) command.Result {
 	h := store.Header{Version: result.Version, Format: op.Format}
 	h.Expiry = s.expiryFor(op.TTL)
 	h.Birth = store.BirthAt(x.state.clock)
-	if op.TTL.Keep && x.valueFor(op, e) != nil {
-		old := e.Value()
-		h.Expiry = old.Expiry()
-		h.Birth = old.Birth()
+	isDerived := op.Kind == command.SetIfVersion || op.Kind == command.Increment
+	if op.TTL.Keep || isDerived {
+		if old := x.valueFor(op, e); old != nil {
+			h.Birth = old.Birth() // a value that is derived from a stale one must not look new
+			if op.TTL.Keep {
+				h.Expiry = old.Expiry()
+			}
+		}
 	}
 	s.put(e, op.Key, op.Value, op.Tags, h)
 	return result
@@ -173,7 +192,8 @@ func (x *executor) setMany(s *mapState, op *command.Op) command.Result {
 		return command.Result{Code: code}
 	}
 	result := x.state.nextVersion()
-	h := store.Header{Version: result.Version, Format: op.Format, Birth: store.BirthAt(x.state.clock)}
+	born := min(cmp.Or(op.LoadedAt, x.state.clock), x.state.clock)
+	h := store.Header{Version: result.Version, Format: op.Format, Birth: store.BirthAt(born)}
 	put := func(e *store.Entry, key, value []byte, ttl command.PairTTL, tags command.Tags) {
 		h.Expiry = s.expiryFor(ttl.Or(op.TTL))
 		s.put(e, key, value, tags, h)
@@ -364,11 +384,7 @@ func (x *executor) setTTL(s *mapState, op *command.Op) command.Result {
 	if v == nil {
 		return command.Result{Code: command.ConditionFailed}
 	}
-	birth := v.Birth()
-	if op.TTL.Nanoseconds != 0 {
-		birth = store.BirthAt(x.state.clock)
-	}
-	s.setExpiry(e, s.expiryFor(op.TTL), birth)
+	s.setExpiry(e, s.expiryFor(op.TTL))
 	return command.Result{Code: command.Applied, Version: v.Version()}
 }
 
@@ -383,7 +399,7 @@ func (x *executor) renew(op *command.Op) command.Result {
 	expiry := min(op.Expiry, s.expiryFor(op.TTL))
 	op.Keys(func(key []byte) {
 		if e, v := s.findLive(key); v != nil && v.Expiry() != 0 && v.Expiry() < expiry {
-			s.setExpiry(e, expiry, v.Birth())
+			s.setExpiry(e, expiry)
 		}
 	})
 	return command.Result{Code: command.Applied}

@@ -186,12 +186,8 @@ func (reg *Registry) register(op *command.Op) command.Result {
 	return command.Result{Code: command.Applied}
 }
 
-// retire applies a Retire operation, which removes the listed processes from all registrations.
-func (reg *Registry) retire(op *command.Op) command.Result {
-	retired := make(map[command.Process]bool)
-	for p := range op.Processes() {
-		retired[p] = true
-	}
+// retire removes processes from all registrations.
+func (reg *Registry) retire(retired map[command.Process]bool) {
 	isRetired := func(p Registrant) bool { return retired[p.Process] }
 	var ids []MapID
 	for id, r := range reg.state.registrations {
@@ -207,7 +203,6 @@ func (reg *Registry) retire(op *command.Op) command.Result {
 		r.Registrants = slices.DeleteFunc(slices.Clone(r.Registrants), isRetired)
 		reg.store(id, r)
 	}
-	return command.Result{Code: command.Applied}
 }
 
 // override applies an Override operation, which adds to the map's overrides, or removes all if it has no options.

@@ -128,12 +128,12 @@ func setIfVersion(key string, old uint64, value string) op {
 }
 
 func setIfUnchanged(key string, old, since uint64, value string) op {
-	dst := command.AppendSetManyIfUnchanged(nil, timeout, sessions, old, since, 0, command.TTL{}, 1)
+	dst := command.AppendSetManyIfUnchanged(nil, timeout, sessions, old, since, 0, 0, command.TTL{}, 1)
 	return command.AppendPair(dst, key, []byte(value), 0, nil)
 }
 
 func setManyIfUnchanged(since uint64, keys ...string) op {
-	dst := command.AppendSetManyIfUnchanged(nil, timeout, sessions, since, since, 0, command.TTL{}, len(keys))
+	dst := command.AppendSetManyIfUnchanged(nil, timeout, sessions, since, since, 0, 0, command.TTL{}, len(keys))
 	for _, key := range keys {
 		dst = command.AppendPair(dst, key, []byte("loaded"), 0, nil)
 	}

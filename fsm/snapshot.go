@@ -23,7 +23,7 @@ import (
 //	removed version* firstVersion                     one version for each slot of removals
 //	tags    latest (tag gap)*                         omitted if no tag was ever invalidated
 //
-// Registration records have a variable size; see appendRegistration.
+// Registration and coverage records have a variable size; see appendRegistration and Coverage.record.
 const (
 	recordHeader = iota + 1
 	recordMap
@@ -32,6 +32,7 @@ const (
 	recordRemovals
 	recordRegistration
 	recordTagHistory
+	recordCoverage
 )
 
 const (
@@ -126,6 +127,24 @@ func (h *TagHistory) record() []byte {
 	return b
 }
 
+// record returns the coverage as a snapshot record.
+func (c *Coverage) record() []byte {
+	b := binary.BigEndian.AppendUint64([]byte{recordCoverage}, c.cluster)
+	b = binary.AppendUvarint(b, uint64(c.Through))
+	b = binary.AppendUvarint(b, uint64(len(c.CheckIns)))
+	for _, in := range c.CheckIns {
+		b = binary.AppendUvarint(in.Append(b), uint64(in.Through))
+	}
+	b = binary.AppendUvarint(b, uint64(len(c.Gaps)))
+	for _, g := range c.Gaps {
+		b = binary.AppendUvarint(b, uint64(g.Start))
+		b = binary.AppendUvarint(b, uint64(g.End))
+		b = binary.AppendUvarint(b, g.Version)
+		b = append(g.Process.Append(b), byte(g.Loss))
+	}
+	return b
+}
+
 // appendRegistration appends the snapshot record of a registration.
 func appendRegistration(b []byte, id MapID, r Registration) []byte {
 	b = binary.AppendUvarint(append(b, recordRegistration), uint64(id.Type))
@@ -181,6 +200,8 @@ func (b *Builder) Record(r []byte) error {
 		return b.readOrigin(r[1:])
 	case kind == recordRegistration:
 		return b.readRegistration(r[1:])
+	case kind == recordCoverage:
+		return b.readCoverage(r[1:])
 	case kind == recordTagHistory && len(r) > 8 && len(r)%8 == 1:
 		return b.readTagHistory(r[1:])
 	case kind == recordRemovals && len(r) == removalRecordSize:
@@ -326,6 +347,45 @@ func (b *Builder) readRegistration(record []byte) error {
 	}
 	b.state.registrations[id] = r
 	b.overhead += int64(cap(r.Registrants)) * int64(unsafe.Sizeof(Registrant{}))
+	return nil
+}
+
+func (b *Builder) readCoverage(record []byte) error {
+	r := &codec.Reader{Rest: record}
+	atMost := func(field string, limit int64) int64 {
+		n := r.Int63(field)
+		if n > limit {
+			r.Fail(field)
+			return 0
+		}
+		return n
+	}
+	now := b.state.clock
+	c := &Coverage{cluster: r.Uint64("cluster"), Through: atMost("time", now)}
+	for range atMost("number of check-ins", maxCheckIns) {
+		c.CheckIns = append(c.CheckIns, CheckIn{command.ReadProcess(r), atMost("check-in time", now)})
+	}
+	for range atMost("number of gaps", maxGaps) {
+		g := Gap{
+			Start:   atMost("start of gap", now),
+			End:     atMost("end of gap", gapEndAt(now)),
+			Version: uint64(atMost("version of gap", int64(b.state.version))),
+			Process: command.ReadProcess(r),
+			Loss:    command.ReadLoss(r),
+		}
+		if g.End < c.GapEnd {
+			r.Fail("order of gaps")
+		}
+		c.Gaps = append(c.Gaps, g)
+		c.GapEnd = g.End
+	}
+	if r.Err != nil {
+		return malformed("check-ins: %v", r.Err)
+	}
+	if len(r.Rest) > 0 || !b.state.coverage.isEmpty() {
+		return malformed("invalid or duplicate record of check-ins")
+	}
+	b.state.coverage = c
 	return nil
 }
 

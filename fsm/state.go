@@ -29,6 +29,7 @@ type state struct {
 	removals      removals               // when keys were last removed, to reject stale loaded values
 	tagHistory    TagHistory             // when tags were last invalidated, for the same purpose
 	registrations map[MapID]Registration // which processes have each map open; see Registry
+	coverage      *Coverage              // up to when the state includes all invalidations
 
 	// removedWeight is the total [removalWeight] of the removed entries. It is not replicated, so only its growth
 	// within a log entry has a meaning.
@@ -85,6 +86,7 @@ func newState() *state {
 		maps:            make(map[string]*mapState),
 		origins:         make(origins),
 		registrations:   make(map[MapID]Registration),
+		coverage:        new(Coverage),
 	}
 	st.setBudget(command.Budget{Bytes: math.MaxInt64})
 	return st

@@ -27,7 +27,7 @@ func setTagged(m command.Target, key string, ttl command.TTL, tags ...string) op
 }
 
 func storeLoaded(key string, since, tagsSince uint64, tags ...string) op {
-	dst := command.AppendSetManyIfUnchanged(nil, timeout, sessions, 0, since, tagsSince, noTTL, 1)
+	dst := command.AppendSetManyIfUnchanged(nil, timeout, sessions, 0, since, tagsSince, 0, noTTL, 1)
 	return command.AppendPair(dst, key, []byte("loaded"), 0, tagsOf(tags...))
 }
 

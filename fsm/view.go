@@ -113,7 +113,7 @@ type View struct {
 	protocolVersion uint8
 	size            int64
 	header          []byte   // the snapshot's header record; nil for a single-map view
-	records         [][]byte // snapshot records for removals, tag history, origins and registrations
+	records         [][]byte // snapshot records for removals, tag history, coverage, origins and registrations
 	maps            []*mapView
 
 	// The machine's mutex guards the fields below.
@@ -179,6 +179,9 @@ func (v *View) addState(st *state) {
 	v.addRecord(st.removals.record())
 	if st.tagHistory.latest != 0 {
 		v.addRecord(st.tagHistory.record())
+	}
+	if !st.coverage.isEmpty() {
+		v.addRecord(st.coverage.record())
 	}
 	for id, o := range st.origins {
 		if !o.expired(st.clock) {

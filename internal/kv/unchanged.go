@@ -63,8 +63,14 @@ type Loaded struct {
 // [forward.WithOptional].
 func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tagsSince uint64,
 	ttl command.TTL) (skipped, failed int, err error) {
+	loadedAt, _ := s.Store.node.Time() // a write that is delayed beyond the end of a gap must not look newer
+	return s.setIfUnchanged(ctx, values, since, tagsSince, loadedAt, ttl)
+}
+
+func (s *Shard) setIfUnchanged(ctx context.Context, values []Loaded, since, tagsSince uint64, loadedAt int64,
+	ttl command.TTL) (skipped, failed int, err error) {
 	set := func(values []Loaded) {
-		moreSkipped, moreFailed, setErr := s.SetIfUnchanged(ctx, values, since, tagsSince, ttl)
+		moreSkipped, moreFailed, setErr := s.setIfUnchanged(ctx, values, since, tagsSince, loadedAt, ttl)
 		skipped += moreSkipped
 		failed += moreFailed
 		err = cmp.Or(err, setErr)
@@ -85,7 +91,7 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tags
 		r, opErr := s.Do(opCtx, command.SetManyIfUnchanged, "storing a loaded value", len(pairs),
 			func(dst []byte, timeout uint64) []byte {
 				target := s.opened.WithOptions(s.Target)
-				dst = command.AppendSetManyIfUnchanged(dst, timeout, target, old, since, tagsSince, ttl, n)
+				dst = command.AppendSetManyIfUnchanged(dst, timeout, target, old, since, tagsSince, loadedAt, ttl, n)
 				return append(dst, pairs...)
 			})
 		batch := values[:n]

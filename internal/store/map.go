@@ -119,14 +119,14 @@ func (m *Map) Replace(e *Entry, v *Value, now int64) {
 	m.expiries.schedule(e, v.expiry, now)
 }
 
-// SetExpiry changes the expiry and the Birth of e.
+// SetExpiry changes the expiry of e.
 //
 // It copies the value, so that a reader sees value and expiry change together. If the expiry were a separate field,
 // an expired value could reappear: a write replaces an expired entry and stores the expiry first, and a reader then
 // finds the old value with the new expiry.
-func (m *Map) SetExpiry(e *Entry, expiry int64, birth Birth, now int64) {
+func (m *Map) SetExpiry(e *Entry, expiry, now int64) {
 	old := e.value.Load()
-	e.value.Store(NewValue(Header{old.Version(), expiry, old.Format(), birth}, old.Bytes(), old.Tags()))
+	e.value.Store(NewValue(Header{old.Version(), expiry, old.Format(), old.Birth()}, old.Bytes(), old.Tags()))
 	m.readBudget.entryChanged(&m.readTable, &m.index, e, old)
 	m.expiries.schedule(e, expiry, now)
 }

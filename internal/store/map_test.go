@@ -80,7 +80,7 @@ func (m *testMap) set(key, value string, expiry int64, tags ...string) *Entry {
 
 func (m *testMap) setExpiry(key string, expiry int64) {
 	if e := m.Get(key); e != nil {
-		m.SetExpiry(e, expiry, 0, m.now)
+		m.SetExpiry(e, expiry, m.now)
 	}
 }
 

@@ -2,6 +2,7 @@ package store
 
 import (
 	"encoding/binary"
+	"time"
 	"unsafe"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -59,6 +60,16 @@ func (b Birth) Valid() bool { return b <= birthMask }
 // cluster time, now. The result is correct if b lies between one year before now and seven weeks after it.
 func (b Birth) Time(now int64) int64 {
 	latest := now>>birthUnitBits + birthMask/8
+	return (latest - (latest-int64(b))&birthMask) << birthUnitBits
+}
+
+// maxBirthAhead is how far a Birth can be ahead of a reader's clock.
+const maxBirthAhead = int64(10 * time.Second)
+
+// PastTime is like Time, but takes a Birth in the future for one that has wrapped around. The result is correct if b is
+// less than 13 months before now.
+func (b Birth) PastTime(now int64) int64 {
+	latest := (now + maxBirthAhead) >> birthUnitBits
 	return (latest - (latest-int64(b))&birthMask) << birthUnitBits
 }
 
@@ -144,7 +155,7 @@ func (v *Value) Format() command.Format {
 	return command.JoinFormat(uint8(v.packed>>sizeBits)&(1<<command.FormatFlagBits-1), v.schema)
 }
 
-// Birth returns when the entry was last given a TTL, by a write or by SetTTL.
+// Birth returns when the value was loaded or set. A value that is derived from another keeps its Birth.
 func (v *Value) Birth() Birth { return Birth(v.packed >> birthShift) }
 
 // Version returns the version of the write that created the value.

@@ -22,6 +22,16 @@ func TestBirthIsReconstructedAcrossWraparounds(t *testing.T) {
 	}
 }
 
+// An entry that is too old for Time must not look as if it had yet to be written.
+func TestPastTimeOfAVeryOldBirth(t *testing.T) {
+	const born = 1 << birthUnitBits
+	for _, age := range []int64{-maxBirthAhead, 0, 400 * 24 * hour} {
+		if got := BirthAt(born).PastTime(born + age); got != born {
+			t.Errorf("at the age of %v: got %d, want %d", time.Duration(age), got, born)
+		}
+	}
+}
+
 // The bytes of an empty value must point into their allocation. If they pointed past it, the garbage
 // collector would report a bad pointer and crash the process.
 func TestEmptyValuesSurviveTheGarbageCollector(t *testing.T) {

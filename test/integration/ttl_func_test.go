@@ -186,13 +186,13 @@ func TestRefreshDependsOnEntryAge(t *testing.T) {
 		{"an entry without an expiry becomes due", writtenWith(0, after*9/10, after)},
 		{"an entry is due after nine tenths of its TTL",
 			writtenWith(time.Second, 900*time.Millisecond, 900*time.Millisecond)},
-		{"Expire restarts the age", func(t *testing.T, s *fixture) {
+		{"Expire keeps the age", func(t *testing.T, s *fixture) {
 			m := openOnAll(t, s, opts...)[0]
 			ok(t, m.Set(ctx, "k", 50))
-			time.Sleep(after)
+			time.Sleep(after / 2)
 			found, err := m.Expire(ctx, "k", time.Minute)
 			wantApplied(t, "Expire", found, err, true)
-			dueAfter(t, m, after*9/10-margin, after+margin)
+			dueAfter(t, m, after*4/10-margin, after/2+margin)
 		}},
 		{"a write that keeps the expiry keeps the age", func(t *testing.T, s *fixture) {
 			m := openOnAll(t, s, opts...)[0]

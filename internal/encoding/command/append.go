@@ -53,12 +53,13 @@ func AppendSetMany(dst []byte, timeout uint64, m Target, ttl TTL, n int) []byte 
 }
 
 // AppendSetManyIfUnchanged is AppendSetMany for a SetManyIfUnchanged.
-func AppendSetManyIfUnchanged(dst []byte, timeout uint64, m Target, old, since, tagsSince uint64, ttl TTL,
-	n int) []byte {
+func AppendSetManyIfUnchanged(dst []byte, timeout uint64, m Target, old, since, tagsSince uint64, loadedAt int64,
+	ttl TTL, n int) []byte {
 	dst = appendHeader(dst, SetManyIfUnchanged, timeout, m)
 	dst = binary.AppendUvarint(dst, old)
 	dst = binary.AppendUvarint(dst, since)
 	dst = binary.AppendUvarint(dst, tagsSince)
+	dst = binary.AppendUvarint(dst, uint64(loadedAt))
 	dst = appendTTL(dst, ttl)
 	return binary.AppendUvarint(dst, uint64(n))
 }

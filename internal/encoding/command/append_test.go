@@ -41,7 +41,7 @@ func kindName(k Kind) string {
 	return [...]string{"NoOp", "Set", "SetIfAbsent", "SetIfVersion", "SetMany", "Delete",
 		"DeleteIfVersion", "SetTTL", "Clear", "Declare", "Barrier", "Drop", "Checksum",
 		"Increment", "SetManyIfUnchanged", "Renew", "Register", "Retire", "Override", "SetOptions",
-		"DeleteTagged", "ClearTagged", "Overdue", "Invalidate"}[k]
+		"DeleteTagged", "ClearTagged", "Overdue", "Invalidate", "CheckIn", "ReportLoss"}[k]
 }
 
 func TestEveryKindHasRoundTripTest(t *testing.T) {

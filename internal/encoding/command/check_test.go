@@ -158,6 +158,8 @@ func TestUnknownFormatIsMalformed(t *testing.T) {
 		}
 	}
 	for name, ops := range map[string][]byte{
+		"unknown loss":        AppendReportLoss(nil, 0, Process{}, numLosses),
+		"negative check-in":   AppendCheckIn(nil, 0, Claim{Through: -1}),
 		"unknown kind":        {byte(numKinds), 0, 0, 0},
 		"kind 255":            {255, 0},
 		"unknown ttl":         {byte(Set), 0, 0, 0, 0, 4, 0, 0},

@@ -33,6 +33,9 @@ type operation struct {
 	set         OptionSet
 	revision    Revision
 	removals    []operation
+	loadedAt    int64
+	claim       Claim
+	loss        Loss
 }
 
 func (o operation) append(dst []byte) []byte {
@@ -47,8 +50,8 @@ func (o operation) append(dst []byte) []byte {
 		if o.kind == SetMany {
 			dst = AppendSetMany(dst, o.timeout, o.target, o.ttl, len(o.pairs))
 		} else {
-			dst = AppendSetManyIfUnchanged(dst, o.timeout, o.target, o.oldVersion, o.since, o.tagsSince, o.ttl,
-				len(o.pairs))
+			dst = AppendSetManyIfUnchanged(dst, o.timeout, o.target, o.oldVersion, o.since, o.tagsSince, o.loadedAt,
+				o.ttl, len(o.pairs))
 		}
 		for _, p := range o.pairs {
 			dst = AppendPair(dst, p[0], []byte(p[1]), o.pairTTL, Tags(o.tags))
@@ -84,6 +87,10 @@ func (o operation) append(dst []byte) []byte {
 			dst = removal.append(dst)
 		}
 		return dst
+	case CheckIn:
+		return AppendCheckIn(dst, o.timeout, o.claim)
+	case ReportLoss:
+		return AppendReportLoss(dst, o.timeout, o.claim.Process, o.loss)
 	case Overdue:
 		return append(dst, byte(Overdue), 0)
 	case ClearTagged:
@@ -108,7 +115,8 @@ func hashesOf(tags Tags) (hashes []uint64) {
 func operationOf(op *Op) operation {
 	o := operation{kind: op.Kind, timeout: op.Timeout, target: Target{op.Type, string(op.Map), op.Declared, op.Format},
 		key: string(op.Key), value: string(op.Value), ttl: op.TTL, oldVersion: op.OldVersion, since: op.Since,
-		expiry: op.Expiry, integer: op.Integer, delta: op.Delta, tagsSince: op.TagsSince, tags: string(op.Tags)}
+		expiry: op.Expiry, integer: op.Integer, delta: op.Delta, tagsSince: op.TagsSince, tags: string(op.Tags),
+		loadedAt: op.LoadedAt}
 	switch op.Kind {
 	case SetMany, SetManyIfUnchanged:
 		op.Pairs(func(k, v []byte, ttl PairTTL, tags Tags) {
@@ -128,6 +136,10 @@ func operationOf(op *Op) operation {
 		o.processes = slices.Collect(op.Processes())
 	case Override, SetOptions:
 		o.set, o.revision = op.OptionSet()
+	case CheckIn:
+		o.claim = op.Claim()
+	case ReportLoss:
+		o.claim.Process, o.loss = op.Loss()
 	}
 	return o
 }
@@ -187,6 +199,10 @@ func everyKind() []operation {
 			{kind: Clear, target: m},
 			{kind: ClearTagged},
 		}},
+		{kind: SetManyIfUnchanged, target: m, loadedAt: math.MaxInt64, pairs: [][2]string{{"a", "1"}}},
+		{kind: CheckIn, timeout: 12, claim: Claim{Process{"n1", math.MaxUint64}, math.MaxUint64, math.MaxInt64, true}},
+		{kind: CheckIn},
+		{kind: ReportLoss, timeout: 13, claim: Claim{Process: Process{"n1", 1}}, loss: numLosses - 1},
 	}
 }
 

@@ -22,6 +22,7 @@ type Op struct {
 	OldVersion uint64
 	Since      uint64
 	TagsSince  uint64
+	LoadedAt   int64  // for SetManyIfUnchanged: the cluster time at which it was submitted, or 0 if unknown
 	Expiry     int64  // for Renew: the new expiry, in cluster time
 	Integer    uint8  // for Increment: the integer type; see value.Integer
 	Delta      uint64 // for Increment: the amount to add, in two's complement
@@ -68,6 +69,15 @@ func readBody(c *codec.Reader, op *Op) {
 	case op.Kind == Invalidate:
 		readRemovals(c, op)
 		return
+	case op.Kind == CheckIn:
+		op.list = c.Rest
+		readClaim(c)
+		return
+	case op.Kind == ReportLoss:
+		op.list = c.Rest
+		readProcess(c)
+		ReadLoss(c)
+		return
 	case !hasMap:
 		return
 	}
@@ -105,6 +115,7 @@ func readBody(c *codec.Reader, op *Op) {
 			op.OldVersion = c.Uvarint("old version")
 			op.Since = c.Uvarint("base version")
 			op.TagsSince = c.Uvarint("base version for tags")
+			op.LoadedAt = c.Int63("load time")
 		}
 		op.TTL = readTTL(c)
 		readList(c, op, 4)
@@ -131,7 +142,7 @@ func readBody(c *codec.Reader, op *Op) {
 // hasMap reports whether operations of this kind name a map.
 func (k Kind) hasMap() bool {
 	switch k {
-	case NoOp, Barrier, Checksum, Trial, DeleteTagged, ClearTagged, Overdue, Invalidate:
+	case NoOp, Barrier, Checksum, Trial, DeleteTagged, ClearTagged, Overdue, Invalidate, CheckIn, ReportLoss:
 		return false
 	}
 	return true

@@ -67,9 +67,16 @@ type Process struct {
 	Origin uint64 // identifies the process; see Batch.Origin
 }
 
-func (p Process) append(dst []byte) []byte {
+// Append appends the encoding of the process.
+func (p Process) Append(dst []byte) []byte {
 	dst = codec.AppendBytes(dst, p.Member)
 	return binary.BigEndian.AppendUint64(dst, p.Origin)
+}
+
+// ReadProcess decodes the result of [Process.Append]. The result does not alias the input.
+func ReadProcess(c *codec.Reader) Process {
+	member, origin := readProcess(c)
+	return Process{string(member), origin}
 }
 
 func readProcess(c *codec.Reader) (member []byte, origin uint64) {
@@ -85,7 +92,7 @@ type Declaration struct {
 
 // Append appends the encoding of the declaration.
 func (d *Declaration) Append(dst []byte) []byte {
-	dst = binary.AppendUvarint(d.Options.Append(d.Process.append(dst)), uint64(len(d.Schemas)))
+	dst = binary.AppendUvarint(d.Options.Append(d.Process.Append(dst)), uint64(len(d.Schemas)))
 	for _, version := range d.Schemas {
 		dst = binary.AppendUvarint(dst, uint64(version))
 	}
@@ -94,8 +101,7 @@ func (d *Declaration) Append(dst []byte) []byte {
 
 // ReadDeclaration decodes the result of [Declaration.Append]. The result does not alias the input.
 func ReadDeclaration(c *codec.Reader) Declaration {
-	member, origin := readProcess(c)
-	d := Declaration{Process: Process{string(member), origin}, Options: ReadOptionSet(c)}
+	d := Declaration{Process: ReadProcess(c), Options: ReadOptionSet(c)}
 	schemas, n := readSchemas(c)
 	d.Schemas = append(d.Schemas, schemas[:n]...)
 	return d
@@ -148,7 +154,7 @@ func AppendRetire(dst []byte, timeout uint64, processes []Process) []byte {
 	dst = appendHeader(dst, Retire, timeout, Target{})
 	dst = binary.AppendUvarint(dst, uint64(len(processes)))
 	for _, p := range processes {
-		dst = p.append(dst)
+		dst = p.Append(dst)
 	}
 	return dst
 }
@@ -178,8 +184,7 @@ func (op *Op) Processes() iter.Seq[Process] {
 	return func(yield func(Process) bool) {
 		c := codec.Reader{Rest: list}
 		for range n {
-			member, origin := readProcess(&c)
-			if !yield(Process{string(member), origin}) {
+			if !yield(ReadProcess(&c)) {
 				return
 			}
 		}

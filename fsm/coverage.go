@@ -1,0 +1,103 @@
+package fsm
+
+import (
+	"slices"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+// StalenessBound is the longest time for which GetOrLoad returns a value whose invalidation was lost, unless its map
+// sets a longer bound.
+const StalenessBound = time.Minute
+
+// boundMargin keeps the bound strict, although times are rounded and the clocks of the nodes differ slightly.
+const boundMargin = time.Second
+
+// GracePeriod returns how long a check-in may be overdue before any entry is in doubt. It outlasts the interval between
+// check-ins together with a brief network partition, an election and a reconnection.
+func GracePeriod(bound time.Duration) time.Duration { return bound / 3 }
+
+// Coverage tells up to which time the state includes all invalidations; see docs/design/staleness.md. It is part of the
+// replicated state, and immutable. All its times are cluster times.
+type Coverage struct {
+	// Through is the earliest Through of CheckIns or, if there are none, the time at which the last one was removed.
+	Through int64
+	// GapEnd is the End of the last gap, or 0 if there is none.
+	GapEnd int64
+	// CheckIns has one element for each process that may make invalidations.
+	CheckIns []CheckIn
+	// Gaps is ordered by End.
+	Gaps []Gap
+
+	cluster uint64 // the cluster of the last check-in, or 0 before the first
+}
+
+// A CheckIn states that all invalidations that a process made before Through have been committed.
+type CheckIn struct {
+	command.Process
+	Through int64
+}
+
+// A Gap is a period in which invalidations may have been lost. Any entry that was stored by its end may be stale.
+type Gap struct {
+	Start, End int64
+	// Version is the version that the gap consumed when it ended.
+	Version uint64
+	// Process is the one that vanished, or that revealed the gap.
+	Process command.Process
+	Loss    command.Loss
+}
+
+// CheckInOf returns the check-in of the process with the given origin.
+func (c *Coverage) CheckInOf(origin uint64) (CheckIn, bool) {
+	i := slices.IndexFunc(c.CheckIns, func(in CheckIn) bool { return in.Origin == origin })
+	if i < 0 {
+		return CheckIn{}, false
+	}
+	return c.CheckIns[i], true
+}
+
+// Covered returns the time before which no invalidation of an entry that was stored at the given time is missing.
+func (c *Coverage) Covered(stored int64) int64 {
+	covered := c.Through
+	for _, g := range slices.Backward(c.Gaps) {
+		if g.End < stored {
+			break
+		}
+		covered = min(covered, g.Start)
+	}
+	return covered
+}
+
+// PrecedesGap reports whether an entry was stored by the end of a gap.
+func (c *Coverage) PrecedesGap(stored int64) bool { return c.GapEnd != 0 && stored <= c.GapEnd }
+
+// isEmpty reports whether no operation has changed the coverage.
+func (c *Coverage) isEmpty() bool {
+	return c.cluster == 0 && c.Through == 0 && len(c.CheckIns) == 0 && len(c.Gaps) == 0
+}
+
+// gapVersion returns the version of the last gap, or 0 if there is none.
+func (c *Coverage) gapVersion() uint64 {
+	if len(c.Gaps) == 0 {
+		return 0
+	}
+	return c.Gaps[len(c.Gaps)-1].Version
+}
+
+// DoubtFrom returns the time from which the entry under key is in doubt, and must be reloaded. covered is the result of
+// [Coverage.Covered].
+//
+// An invalidation that the entry lacks was made after both stored and covered, so the result is less than bound after
+// the later of them. The keys become due evenly between the end of the grace period and then, to protect the source.
+// Each becomes due at the same time on all nodes, so that one reload serves them all.
+func DoubtFrom(key string, stored, covered int64, bound time.Duration) int64 {
+	bound = min(bound, time.Duration(command.MaxTime)/2) // the sums must not overflow
+	earliest := int64(GracePeriod(bound))
+	latest := int64(bound - boundMargin)
+	offset := int64(xxhash.Sum64String(key) % uint64(latest-earliest))
+	return max(stored+latest, covered+earliest+offset, 1)
+}
