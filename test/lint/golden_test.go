@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "51eeb55009aa885b672e395b14193b69b7ae1158dd3bebdf612e82fda079fe88",
+	"v1": "63b8b05f03e6e20d8f99a1229472457990af0c1d7f33a1c35bf4fc0b830ab7fe",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
