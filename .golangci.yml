@@ -86,6 +86,7 @@ linters:
         kv-parts:
           files: [*engine, "!**/{manage,status,loader,kv}/*"]
           deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/kv/checkin
             - pkg: github.com/inelpandzic/imdgo/internal/kv/invalidation
             - pkg: github.com/inelpandzic/imdgo/internal/kv/local
             - pkg: github.com/inelpandzic/imdgo/internal/kv/registry

@@ -8,6 +8,7 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/kv/checkin"
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/lease"
@@ -92,6 +93,8 @@ type partitionBackend struct {
 	table  *fsm.Table
 	target command.Target
 	leases *lease.Client
+
+	confirmation *checkin.Confirmation
 }
 
 func (b *partitionBackend) lookup(ctx context.Context, key string, g node.Guarantee) (group.Entry, error) {

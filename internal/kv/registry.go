@@ -23,6 +23,13 @@ func (r *registryReplicas) HasMap(id fsm.MapID) bool {
 	return t != nil && t.Is(id.Type)
 }
 
+func (r *registryReplicas) CheckedIn() (processes []command.Process) {
+	for _, in := range r.node.Coverage().CheckIns {
+		processes = append(processes, in.Process)
+	}
+	return processes
+}
+
 func (r *registryReplicas) Partitions() []registry.Partition {
 	return registryPartitions(r.node.Partitions().All())
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/checkin"
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/kv/watch"
@@ -46,6 +47,9 @@ type Store struct {
 	registry      *registry.Client
 	invalidations *invalidation.Queue
 	watchers      *watch.Registry
+	checkIns      *checkin.Client // nil if no invalidation can be lost
+	confirmations *checkin.Confirmations
+	reloads       checkin.Reporter
 
 	closed     atomic.Bool
 	goroutines panics.Group    // loads, updates, renewals, invalidations, the reconciler, and the watch dispatchers
@@ -88,6 +92,7 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 		IsExpired: n.Expired, Fail: s.Fail}
 	s.registry = registry.NewClient(n, &registryReplicas{n}, n.MetadataState().Registry, s.Log, &s.LogLimiter)
 	s.Go(func() { s.registry.Run(s.closing) })
+	s.confirmations = &checkin.Confirmations{Node: n, Closing: s.closing, Go: s.Go}
 	return n, nil
 }
 
@@ -105,7 +110,9 @@ func (s *Store) WaitReady(ctx context.Context) (err error) {
 	if err := s.node.Readiness.InService(); err != nil && !s.closed.Load() {
 		return errs.Wrap("waiting for readiness", "", err)
 	}
-	return errs.Wrap("waiting for readiness", "", s.node.Readiness.WaitReady(ctx))
+	ctx, cancel := s.WithTimeout(ctx)
+	defer cancel()
+	return errs.Wrap("waiting for readiness", "", s.awaitReady(ctx))
 }
 
 // Readable returns nil if this node can serve local reads; see [node.Readiness.Serviceable].
@@ -114,7 +121,13 @@ func (s *Store) Readable() (err error) {
 	if err := s.Err(); err != nil {
 		return errs.Wrap("checking local reads", "", err)
 	}
-	return errs.Wrap("checking local reads", "", s.node.Readiness.Serviceable())
+	if err := s.node.Readiness.Serviceable(); err != nil {
+		return errs.Wrap("checking local reads", "", err)
+	}
+	if s.checkIns != nil && !s.checkIns.HasCheckedIn() && s.node.Readiness.Readable() == nil {
+		return errs.Wrap("checking local reads", "", errNotCheckedIn)
+	}
+	return nil
 }
 
 // PendingInvalidations returns the number of this node's invalidations that it has not yet seen applied,
@@ -122,8 +135,14 @@ func (s *Store) Readable() (err error) {
 func (s *Store) PendingInvalidations() (n int, age time.Duration) { return s.invalidations.Pending() }
 
 // FlushInvalidations makes Invalidate fail from now on, and waits until the pending removals are
-// applied; see [invalidation.Queue.Flush].
-func (s *Store) FlushInvalidations(ctx context.Context) error { return s.invalidations.Flush(ctx) }
+// applied; see [invalidation.Queue.Flush]. If none is lost, it checks this process out.
+func (s *Store) FlushInvalidations(ctx context.Context) error {
+	err := s.invalidations.Flush(ctx)
+	if err == nil && s.checkIns != nil {
+		s.checkIns.CheckOut(ctx)
+	}
+	return err
+}
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.
 func (s *Store) Close(stopObservers func()) error {

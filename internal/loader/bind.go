@@ -88,7 +88,6 @@ type kvShard struct{ *kv.Shard }
 
 func (s kvShard) Err() error     { return s.Shard.Err }
 func (s kvShard) Outage() uint64 { return s.Period().Outage }
-func (s kvShard) DataID() uint64 { return s.Group.DataID() }
 
 func (s kvShard) NewLeases(maxAge time.Duration) leases {
 	return loadLeases{s.Leases.Load(s.Target.Format, maxAge)}

@@ -98,7 +98,7 @@ type shard interface {
 	Period() local.Period
 	// Outage returns the Outage of that period: 0 if the group has a reachable leader, and the node can apply its log.
 	Outage() uint64
-	// DataID returns a number that changes when the group loses all its entries, or 0 if it is unknown.
+	// DataID returns a number that changes when no running load may store its value, or 0 if it is unknown.
 	DataID() uint64
 
 	// NewLeases returns the leases for one call of a load function; see [lease.Client.Load].

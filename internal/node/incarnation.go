@@ -141,6 +141,7 @@ func (n *Node) restart(reason error) (*membership.Member, error) {
 	// happened without this node knowing yet.
 	retain := errors.Is(reason, lifecycle.ErrReplaced) || errors.As(reason, new(lifecycle.LossError))
 	m := n.member.Load()
+	n.clusters.observe(clusterOf(m))
 	if m != nil && retain {
 		n.partitions.RetainReplicas(m, nil)
 	}

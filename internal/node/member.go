@@ -1,8 +1,10 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"net"
+	"sync"
 	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/internal/membership"
@@ -21,6 +23,24 @@ func clusterOf(m *membership.Member) uint64 {
 		return 0
 	}
 	return uint64(m.Metadata().Cluster())
+}
+
+// A clusterCounter counts the changes of a node's cluster. It must observe each cluster before the node leaves it.
+type clusterCounter struct {
+	mu      sync.Mutex
+	last    uint64
+	changes uint64
+}
+
+// observe records the ID of the current cluster, which is 0 between two, and returns the number of changes.
+func (c *clusterCounter) observe(id uint64) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if id != 0 && c.last != 0 && id != c.last {
+		c.changes++
+	}
+	c.last = cmp.Or(id, c.last)
+	return c.changes
 }
 
 // incarnation returns the node's current incarnation (see [group.Identity]), or 0 if there is none.

@@ -58,6 +58,10 @@ func (n *Node) Remaining(expiry int64) time.Duration {
 // cluster is bootstrapped because too many nodes lost their data.
 func (n *Node) Cluster() uint64 { return clusterOf(n.member.Load()) }
 
+// ClusterChanges returns how often this node has moved from one cluster to another. The cluster in its data directory
+// counts as the first.
+func (n *Node) ClusterChanges() uint64 { return n.clusters.observe(n.Cluster()) }
+
 // DataID returns an ID for the data of the replicated maps, like [partition.Partition.DataID]. That data lasts as long
 // as the cluster, so the ID is the cluster's.
 func (n *Node) DataID() uint64 { return n.Cluster() }
@@ -90,6 +94,9 @@ func (n *Node) ID() string {
 
 // MetadataState returns the local state machine of the metadata group.
 func (n *Node) MetadataState() *fsm.Machine { return n.metadata.State }
+
+// Coverage returns the check-ins and gaps in the local replica.
+func (n *Node) Coverage() *fsm.Coverage { return n.metadata.State.Coverage() }
 
 // Process returns the identity of this process under its current incarnation.
 func (n *Node) Process() command.Process {

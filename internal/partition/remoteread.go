@@ -28,6 +28,13 @@ func (p *Partition) Fetch(ctx context.Context, l group.ReadOptions, key string, 
 	return found[0], nil
 }
 
+// CatchUp makes all later reads on this node include the writes that the partition acknowledged before the call. Any
+// linearizable read does that, because reads never go back; see [Partition.Read].
+func (p *Partition) CatchUp(ctx context.Context) error {
+	_, err := p.Fetch(ctx, group.ReadOptions{Linearizable: true}, "", 0)
+	return err
+}
+
 // Read returns the entries for several keys, from local replicas that are recent enough, and otherwise from
 // other nodes. count is the partition count that the caller used to compute each key's partition. On error,
 // the result holds the entries read so far.

@@ -225,7 +225,11 @@ func (q *Queue) reject(a *attempt, r *Rejection) {
 			reported = true
 		}
 	}
-	if !reported && q.cfg.LogLimiter.Allow("invalidate\n"+r.Map.Name) {
+	if reported {
+		return
+	}
+	q.dropped.Add(1)
+	if q.cfg.LogLimiter.Allow("invalidate\n" + r.Map.Name) {
 		q.cfg.Log.Error("dropped invalidations because the cluster rejected them",
 			"event", "invalidations_dropped", "map", r.Map.Name, "error", r.Err)
 	}

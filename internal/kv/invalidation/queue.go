@@ -52,6 +52,7 @@ type Queue struct {
 	tags          Set                         // summarizes the pending tags
 	applied       atomic.Pointer[appliedTags] // the tail of the list; written with mu held
 	reservedBytes atomic.Int64                // the memory of the failing groups; written with mu held
+	dropped       atomic.Uint64               // see Dropped; written with mu held
 	drained       wait.Signal                 // broadcast when no batch is left
 
 	mu           sync.RWMutex // guards the fields below, the batches, the cursors, and the errors of tickets
@@ -233,6 +234,9 @@ func (q *Queue) Pending() (n int, age time.Duration) {
 	}
 	return n + len(wholeMaps), age
 }
+
+// Dropped returns how often invalidations were dropped without an error to their caller.
+func (q *Queue) Dropped() uint64 { return q.dropped.Load() }
 
 // Flush makes further invalidations fail, and waits until the pending removals are applied, for at most
 // [Config.Timeout]. Only the first call waits; the others return its result.

@@ -46,6 +46,8 @@ type Replicas interface {
 	Readable() error
 	// HasMap reports whether a map exists in the metadata group.
 	HasMap(fsm.MapID) bool
+	// CheckedIn returns the processes that are checked in; see [fsm.Coverage].
+	CheckedIn() []command.Process
 	// Partitions returns all partitions, or nil if the node knows of none.
 	Partitions() []Partition
 }

@@ -219,6 +219,13 @@ func (p *process) IsLeader() bool           { return p.cluster.isLedBy(p.Process
 func (p *process) Readable() error          { return nil }
 func (p *process) HasMap(id fsm.MapID) bool { return p.cluster.hasMap(id) }
 
+func (p *process) CheckedIn() (processes []command.Process) {
+	for _, in := range p.cluster.state.Coverage().CheckIns {
+		processes = append(processes, in.Process)
+	}
+	return processes
+}
+
 func (p *process) Process() (id command.Process) {
 	p.cluster.update(func() { id = p.id })
 	return id

@@ -3,6 +3,7 @@ package registry
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -46,7 +47,7 @@ func (g *metadataGroup) retire(ctx context.Context, processes []command.Process,
 	isDeparted func(command.Process) bool) error {
 	var departed []command.Process
 	for _, p := range processes {
-		if isDeparted(p) && len(departed) < maxRetired {
+		if isDeparted(p) && len(departed) < maxRetired && !slices.Contains(departed, p) {
 			departed = append(departed, p)
 		}
 	}

@@ -123,9 +123,11 @@ func (r *reconciler) scan() {
 }
 
 // retireObsolete removes obsolete processes from the registry: earlier processes that used this node's data
-// directory and, if this node is the leader, processes that are no longer members.
+// directory and, if this node is the leader, processes that are no longer members. That also turns their
+// check-ins into gaps.
 func (r *reconciler) retireObsolete(ctx context.Context) error {
-	if len(r.processes) == 0 || time.Since(r.joinedAt) < retireDelay {
+	processes := append(r.metadata.replicas.CheckedIn(), r.processes...)
+	if len(processes) == 0 || time.Since(r.joinedAt) < retireDelay {
 		return nil
 	}
 	departed := func(command.Process) bool { return false }
@@ -133,7 +135,7 @@ func (r *reconciler) retireObsolete(ctx context.Context) error {
 		departed = r.metadata.node.Departed()
 	}
 	isObsolete := func(p command.Process) bool { return departed(p) || isRestartOf(r.self, p) }
-	return r.metadata.retire(ctx, r.processes, isObsolete)
+	return r.metadata.retire(ctx, processes, isObsolete)
 }
 
 // updatePartitions corrects the options of the partitions that this node leads.

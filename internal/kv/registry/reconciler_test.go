@@ -95,6 +95,20 @@ func TestProcessRegistersAgainAfterRejoining(t *testing.T) {
 	})
 }
 
+func TestLeaderRetiresADepartedProcessThatHasOnlyCheckedIn(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		c.start("a")
+		c.setUp(func(dst []byte, timeout uint64) []byte {
+			return command.AppendCheckIn(dst, timeout, command.Claim{Process: command.Process{Member: "b", Origin: 9}})
+		})
+		advance(time.Minute)
+		c.wantApplied(command.Retire)
+		if gaps := c.state.Coverage().Gaps; len(gaps) != 1 {
+			t.Errorf("the gaps are %v, want one", gaps)
+		}
+	})
+}
+
 func TestRestartedProcessRetiresItsPredecessorAfterADelay(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		old := c.start("b")

@@ -1,0 +1,58 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/checkin"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// This file connects package checkin to the node.
+
+// checkInRetryInterval is the delay before WaitReady repeats a check-in that has failed.
+const checkInRetryInterval = 25 * time.Millisecond
+
+var errNotCheckedIn = errors.New("node has not checked in with its cluster yet")
+
+func (s *Store) startCheckIns() {
+	s.checkIns = checkin.NewClient(s.closing, s.node, s.invalidations, s.Log)
+	s.reloads = checkin.Reporter{Node: s.node, Log: s.Log}
+	// The only voter has replayed its data directory by now, and its program need not call WaitReady.
+	if s.node.Readiness.Readable() == nil {
+		_ = s.checkIns.CheckIn(s.closing) // Run retries it
+	}
+	s.Go(func() { s.checkIns.Run(s.reloads.Report) })
+}
+
+// awaitReady waits until the node is ready, and has checked in.
+func (s *Store) awaitReady(ctx context.Context) error {
+	for {
+		if err := s.node.Readiness.WaitReady(ctx); err != nil || s.checkIns == nil {
+			return err
+		}
+		err := s.checkIns.CheckIn(forward.WaitForLeader(ctx))
+		if err == nil || errors.Is(err, errs.ErrTooLarge) {
+			return err
+		}
+		wait.Sleep(ctx, checkInRetryInterval)
+		if ctx.Err() != nil {
+			return errors.Join(errs.WithContext(ctx, errs.ErrTimeout), errNotCheckedIn)
+		}
+	}
+}
+
+// CheckInAge returns the age of the oldest check-in in the local replica, or 0 if there is none.
+func (s *Store) CheckInAge() time.Duration {
+	c := s.node.Coverage()
+	if len(c.CheckIns) == 0 {
+		return 0
+	}
+	return max(-s.node.Remaining(c.Through), 0)
+}
+
+// Gaps returns the number of periods in which, as this process has seen, invalidations may have been lost.
+func (s *Store) Gaps() uint64 { return s.reloads.Gaps() }

@@ -1,0 +1,235 @@
+// Package checkin keeps one process's part of the evidence that no invalidation is missing; see
+// docs/design/staleness.md. The evidence itself is replicated state of the metadata group: see [fsm.Coverage].
+//   - A [Client] checks the process in while it runs, and out when it closes.
+//   - [Confirmations] extends the evidence to the partitions that the process reads.
+//   - A [Reporter] logs which member causes reloads.
+//
+// The check-in of a process that has vanished becomes a gap when package registry retires that process.
+package checkin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+const (
+	// interval is the cluster time between check-ins, and the timeout of each.
+	interval = 5 * time.Second
+	// tick is how often a process looks whether a check-in is due.
+	tick = time.Second
+	// firstTick replaces tick just after the start, because the node is not ready before its first check-in.
+	firstTick = 25 * time.Millisecond
+	// checkOutTimeout bounds the delay that a check-out adds to Close.
+	checkOutTimeout = time.Second
+)
+
+// Node is this process's member of the metadata group.
+type Node interface {
+	// Do submits an operation to the metadata group, and waits until this node has applied it.
+	Do(ctx context.Context, size int, encode forward.Encode) (forward.Outcome, error)
+	// Coverage returns the check-ins and gaps in the local replica.
+	Coverage() *fsm.Coverage
+	// Process returns the identity of this process, which changes when the node rejoins its cluster.
+	Process() command.Process
+	// Cluster returns the ID of the node's cluster, or 0 if it has not joined one.
+	Cluster() uint64
+	// ClusterChanges returns how often the node has moved from one cluster to another.
+	ClusterChanges() uint64
+	// Time returns the cluster time, or false if it is unknown.
+	Time() (int64, bool)
+	// Outage returns a nonzero number while the metadata group has no reachable leader.
+	Outage() uint64
+}
+
+// Queue holds the invalidations of this process.
+type Queue interface {
+	// Pending returns the number of invalidations that may not be committed, and the age of the oldest.
+	Pending() (n int, age time.Duration)
+	// Dropped returns a number that increases when invalidations stop being pending without being committed, unless
+	// their caller has received an error.
+	Dropped() uint64
+}
+
+// errNotJoined means that the node cannot check in yet.
+var errNotJoined = fmt.Errorf("%w: node is joining a cluster", errs.ErrNoLeader)
+
+// A Client checks one process in and out. It is safe for concurrent use.
+type Client struct {
+	node  Node
+	queue Queue
+	log   hclog.Logger
+
+	running   context.Context // canceled by the check-out
+	stop      context.CancelFunc
+	checkedIn atomic.Bool // a check-in has succeeded
+
+	// turn is held during a check-in, and guards the fields below. Unlike with a mutex, the wait for it can be canceled.
+	turn           chan struct{}
+	attempted      bool   // a check-in may be in the log
+	cluster        uint64 // the cluster of the last check-in that succeeded
+	clusterChanges uint64 // the value of [Node.ClusterChanges] that has been reported
+	dropped        uint64 // the value of [Queue.Dropped] that has been reported
+}
+
+// NewClient returns a client that stops when closing is canceled. The caller must call Run.
+func NewClient(closing context.Context, n Node, q Queue, log hclog.Logger) *Client {
+	c := &Client{node: n, queue: q, log: log, turn: make(chan struct{}, 1)}
+	c.running, c.stop = context.WithCancel(closing)
+	return c
+}
+
+// Run checks in periodically, until the client stops. It calls onTick about once a second.
+func (c *Client) Run(onTick func()) {
+	for start := time.Now(); c.running.Err() == nil; {
+		if c.node.Outage() == 0 {
+			if err := c.CheckIn(c.running); err != nil && !errors.Is(err, errNotJoined) {
+				c.log.Debug("failed to check in; retrying", "error", err)
+			}
+		}
+		delay := wait.UntilNextTick(tick)
+		if c.HasCheckedIn() {
+			onTick()
+		} else {
+			delay = min(delay, max(time.Since(start)/50, firstTick))
+		}
+		wait.Sleep(c.running, delay)
+	}
+}
+
+// HasCheckedIn reports whether the cluster has learned of this process, so that it would notice its crash.
+func (c *Client) HasCheckedIn() bool { return c.checkedIn.Load() }
+
+// CheckIn checks in, if that is due. It does nothing once the client has stopped.
+func (c *Client) CheckIn(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, interval)
+	defer cancel()
+	defer context.AfterFunc(c.running, cancel)()
+	err := c.inTurn(ctx, func() error { return c.checkIn(ctx) })
+	if c.running.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+func (c *Client) checkIn(ctx context.Context) error {
+	claim, err := c.newClaim()
+	if err != nil || c.running.Err() != nil {
+		return err
+	}
+	recorded, ok := c.node.Coverage().CheckInOf(claim.Origin)
+	isRecorded := ok && recorded.Process == claim.Process && c.cluster == claim.Cluster
+	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {
+		return nil
+	}
+	_, age := c.queue.Pending() // after reading the time, so that no earlier invalidation is overlooked
+	claim.Through = max(claim.Through-int64(age), 0)
+	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {
+		return nil
+	}
+	c.attempted = true
+	if err := c.submitClaim(ctx, claim); err != nil {
+		return err
+	}
+	c.cluster = claim.Cluster
+	c.checkedIn.Store(true)
+	return nil
+}
+
+// isLaterInterval reports whether t lies in a later interval than previous. The intervals are the same on all nodes, so
+// their check-ins tend to share a log entry.
+func isLaterInterval(t, previous int64) bool { return t/int64(interval) > previous/int64(interval) }
+
+// CheckOut stops the client, and tells the cluster that this process has lost no invalidation. None may be pending, or
+// be made afterwards. A failure only causes reloads, so CheckOut does not wait for a leader that is known to be missing.
+func (c *Client) CheckOut(ctx context.Context) {
+	if c.running.Err() != nil {
+		return
+	}
+	c.stop()
+	if ctx.Err() != nil || c.node.Outage() != 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, checkOutTimeout)
+	defer cancel()
+	err := c.inTurn(ctx, func() error {
+		claim, err := c.newClaim()
+		if err != nil || !c.attempted {
+			return err
+		}
+		claim.Final = true
+		return c.submitClaim(ctx, claim)
+	})
+	if err != nil {
+		c.log.Debug("failed to check out", "error", err)
+	}
+}
+
+func (c *Client) inTurn(ctx context.Context, f func() error) error {
+	select {
+	case c.turn <- struct{}{}:
+	case <-ctx.Done():
+		return errs.WithContext(ctx, errs.ErrTimeout)
+	}
+	defer func() { <-c.turn }()
+	return f()
+}
+
+// newClaim returns a claim up to the current time. That time is fixed here, so however late the claim is applied, it
+// covers no later invalidation.
+func (c *Client) newClaim() (command.Claim, error) {
+	claim := command.Claim{Process: c.node.Process(), Cluster: c.node.Cluster()}
+	now, known := c.node.Time()
+	if !known || claim.Cluster == 0 || claim.Member == "" {
+		return claim, errNotJoined
+	}
+	claim.Through = now
+	return claim, nil
+}
+
+// submitClaim first reports the losses that the claim would otherwise deny.
+func (c *Client) submitClaim(ctx context.Context, claim command.Claim) error {
+	if err := c.reportLoss(ctx, command.ClusterChanged, c.node.ClusterChanges(), &c.clusterChanges); err != nil {
+		return err
+	}
+	if err := c.reportLoss(ctx, command.InvalidationsDropped, c.queue.Dropped(), &c.dropped); err != nil {
+		return err
+	}
+	return c.submit(ctx, func(dst []byte, timeout uint64) []byte { return command.AppendCheckIn(dst, timeout, claim) })
+}
+
+// reportLoss reports a loss if its count differs from *reported, which it then updates.
+func (c *Client) reportLoss(ctx context.Context, loss command.Loss, count uint64, reported *uint64) error {
+	if count == *reported {
+		return nil
+	}
+	self := c.node.Process()
+	err := c.submit(ctx, func(dst []byte, timeout uint64) []byte {
+		return command.AppendReportLoss(dst, timeout, self, loss)
+	})
+	if err == nil {
+		*reported = count
+	}
+	return err
+}
+
+func (c *Client) submit(ctx context.Context, encode forward.Encode) error {
+	outcome, err := c.node.Do(ctx, 0, encode)
+	if err != nil {
+		return fmt.Errorf("checking in: %w", errs.NotSent(err))
+	}
+	if outcome.Code != command.Applied {
+		return fmt.Errorf("checking in: %w: the cluster has too many processes", errs.ErrTooLarge)
+	}
+	return nil
+}

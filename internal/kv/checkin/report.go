@@ -1,0 +1,87 @@
+package checkin
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+// stallTicks is the number of consecutive ticks for which a check-in must be overdue before that is logged. After an
+// outage, all are overdue until their processes have had a tick.
+const stallTicks = 3
+
+// A Reporter logs why GetOrLoad reloads, and what to do about it.
+type Reporter struct {
+	Node Node
+	Log  hclog.Logger
+
+	gaps       atomic.Uint64
+	gapVersion uint64                  // the version of the last gap that was seen
+	overdue    map[command.Process]int // the number of consecutive ticks
+}
+
+// explanations holds the cause and the remedy of each kind of gap.
+var explanations = map[command.Loss]struct{ cause, remedy string }{
+	command.ProcessVanished: {"the member crashed, was removed, or exited without Close",
+		"call Cache.Close on SIGINT and SIGTERM, while a quorum is running; if the member crashed, fix the cause"},
+	command.ClusterStopped: {"all members were stopped for over a minute",
+		"set MaxStaleness on maps whose values may be older"},
+	command.ClusterChanged: {"the cluster was recovered or replaced, or has merged with another",
+		"see the events cluster_recovered and rejoin_started"},
+	command.InvalidationsDropped: {"the cluster rejected the member's invalidations",
+		"open each map with the same key type and kind on all members; see the event invalidations_dropped"},
+}
+
+// Gaps returns the number of gaps that the reporter has logged. It may be called concurrently with Report.
+func (r *Reporter) Gaps() uint64 { return r.gaps.Load() }
+
+// Report logs each new gap and each check-in that has stalled, once. It must be called about once a second.
+func (r *Reporter) Report() {
+	now, known := r.Node.Time()
+	if !known || r.Node.Outage() != 0 { // the fault may be this node's own, and other events describe it
+		r.overdue = nil
+		return
+	}
+	c := r.Node.Coverage()
+	r.reportGaps(c.Gaps, now)
+	r.reportStalls(c.CheckIns, now)
+}
+
+func (r *Reporter) reportGaps(gaps []fsm.Gap, now int64) {
+	for _, g := range gaps {
+		isRecent := now-g.End < int64(fsm.StalenessBound)
+		if g.Version <= r.gapVersion || !isRecent {
+			continue
+		}
+		r.gapVersion = g.Version
+		r.gaps.Add(1)
+		e := explanations[g.Loss]
+		r.Log.Warn("invalidations may have been lost, so GetOrLoad reloads each older entry once",
+			"event", "invalidation_gap", "member", g.Process.Member, "cause", e.cause, "remedy", e.remedy)
+	}
+}
+
+func (r *Reporter) reportStalls(checkIns []fsm.CheckIn, now int64) {
+	grace := int64(fsm.GracePeriod(fsm.StalenessBound))
+	previous := r.overdue
+	r.overdue = nil
+	for _, in := range checkIns {
+		if now-in.Through < grace {
+			continue
+		}
+		if r.overdue == nil {
+			r.overdue = make(map[command.Process]int)
+		}
+		r.overdue[in.Process] = previous[in.Process] + 1
+		if r.overdue[in.Process] == stallTicks {
+			r.Log.Warn("member has not confirmed its invalidations, so GetOrLoad reloads each entry once a minute",
+				"event", "check_in_overdue", "member", in.Member,
+				"age", time.Duration(now-in.Through).Round(time.Second),
+				"remedy", "restart or reconnect the member; if it is gone for good, remove it from the cluster")
+		}
+	}
+}
