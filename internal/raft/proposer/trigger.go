@@ -12,6 +12,7 @@ type Trigger struct {
 	wake               chan struct{} // signaled when there is something to propose
 	timestampRequested atomic.Bool   // a batch must be proposed even if it is empty
 	commitPending      atomic.Bool   // see NotifyCommit
+	commitAwaited      atomic.Bool   // see ExpediteCommit
 }
 
 // NewTrigger returns a Trigger for one Proposer.
@@ -29,5 +30,11 @@ func (t *Trigger) RequestTimestamp() {
 // configuration change.
 func (t *Trigger) NotifyCommit() {
 	t.commitPending.Store(true)
+	wait.Notify(t.wake)
+}
+
+// ExpediteCommit makes the proposer send a delayed commit notice now, because a caller waits for the followers.
+func (t *Trigger) ExpediteCommit() {
+	t.commitAwaited.Store(true)
 	wait.Notify(t.wake)
 }
