@@ -147,6 +147,7 @@ func (l *leadership) buildTable() *Table {
 			m.UsedBytes = 0
 			m.ClockOffset = 0
 		}
+		m.DelaysCalls = m.delays.areFrequent()
 		m.Lag = 0
 		m.LagEntries = last - min(m.Index, last)
 		m.Fresh = m.responded && m.round == l.round.Load()

@@ -60,6 +60,7 @@ func (tr *Tracker) Lead(ctx context.Context, maintain func(context.Context)) {
 		wake: make(chan struct{}, 1), done: ctx.Done()}
 	l.calls.Fail = tr.cfg.Fail
 	tr.pings.update(nil) // discard pings sent as a follower, or a lost one would later count as a delay
+	l.syncMembers()      // nothing else can use l yet
 	tr.leadership.Store(l)
 	defer l.calls.CatchAndWait()
 	l.calls.Go(func() { maintain(ctx) })

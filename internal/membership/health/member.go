@@ -65,6 +65,7 @@ type member struct {
 	lastMarkedSlow   time.Time                      // when it was last marked slow, for any reason
 	slowBackoff      time.Duration                  // how long it remains slow after lastMarkedSlow
 	badLinks         map[transport.NodeID]time.Time // by peer: when the link to it was last slow
+	delays           delays
 
 	reportInFlight bool           // a report request is in flight
 	round          int64          // the poll round of the last completed request

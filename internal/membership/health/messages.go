@@ -46,6 +46,7 @@ type memberRecord struct {
 	Error       string        `msgpack:"error"`
 	SlowReason  string        `msgpack:"slowReason"`
 	BadLink     bool          `msgpack:"badLink"`
+	DelaysCalls bool          `msgpack:"delaysCalls"`
 	Silence     time.Duration `msgpack:"silent"`
 	ClockOffset time.Duration `msgpack:"clockOffset"`
 	Index       uint64        `msgpack:"index"`
@@ -107,6 +108,7 @@ func (r *Row) record() memberRecord {
 		Error:       r.Error,
 		SlowReason:  r.SlowReason,
 		BadLink:     r.BadLink,
+		DelaysCalls: r.DelaysCalls,
 		Silence:     r.Silence,
 		ClockOffset: r.ClockOffset,
 		Index:       r.Index,
@@ -138,16 +140,17 @@ func (m *memberRecord) row() Row {
 			Lag:         m.Lag,
 			LagEntries:  m.LagEntries,
 		},
-		Protocol:   m.Protocol,
-		Zone:       m.Zone,
-		Durable:    m.Durable,
-		Health:     m.Health,
-		SlowReason: m.SlowReason,
-		BadLink:    m.BadLink,
-		Silence:    m.Silence,
-		Index:      m.Index,
-		Stats:      m.Stats,
-		Mismatches: m.Mismatches,
+		Protocol:    m.Protocol,
+		Zone:        m.Zone,
+		Durable:     m.Durable,
+		Health:      m.Health,
+		SlowReason:  m.SlowReason,
+		BadLink:     m.BadLink,
+		DelaysCalls: m.DelaysCalls,
+		Silence:     m.Silence,
+		Index:       m.Index,
+		Stats:       m.Stats,
+		Mismatches:  m.Mismatches,
 	}
 }
 

@@ -19,15 +19,16 @@ type Table struct {
 // [memberRecord].
 type Row struct {
 	monitor.Member
-	Health     Health
-	SlowReason string        // why the member is slow; empty if it is not
-	BadLink    bool          // the member has a slow link to a peer, and the peer was marked slow
-	Silence    time.Duration // how long the member has been silent, summed over successive leaders
-	Index      uint64        // the last log index that the member acknowledged
-	Protocol   uint8         // the highest protocol version that the member supports; 0 if unknown
-	Zone       string        // empty if unknown
-	Durable    bool          // the member uses a data directory
-	Stats      Stats         // without Maps and Logs; zero if the member is unresponsive
+	Health      Health
+	SlowReason  string        // why the member is slow; empty if it is not
+	BadLink     bool          // the member has a slow link to a peer, and the peer was marked slow
+	DelaysCalls bool          // the calls that wait for all members have repeatedly waited long for this one
+	Silence     time.Duration // how long the member has been silent, summed over successive leaders
+	Index       uint64        // the last log index that the member acknowledged
+	Protocol    uint8         // the highest protocol version that the member supports; 0 if unknown
+	Zone        string        // empty if unknown
+	Durable     bool          // the member uses a data directory
+	Stats       Stats         // without Maps and Logs; zero if the member is unresponsive
 	// Mismatches holds the checksum of the member's log for each group whose replicas diverged, even
 	// if the member is in the majority. See [Divergences].
 	Mismatches []Checksum
