@@ -100,7 +100,9 @@ linters:
           deny: [pkg: github.com/inelpandzic/imdgo/internal/node]
         partition:
           files: [*engine, *maps, "!**/node/*"]
-          deny: [pkg: github.com/inelpandzic/imdgo/internal/partition]
+          deny:
+            - pkg: github.com/inelpandzic/imdgo/internal/confirm
+            - pkg: github.com/inelpandzic/imdgo/internal/partition
         membership:
           files: [*engine, *maps, "!**/{node,partition}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/membership$]
@@ -114,14 +116,14 @@ linters:
             - pkg: github.com/inelpandzic/imdgo/internal/membership/clocksync
             - pkg: github.com/inelpandzic/imdgo/internal/membership/upgrade
         health-and-lease:
-          files: [*engine, *maps, "!**/{node,partition,membership}/*", "!**/membership/upgrade/*"]
+          files: [*engine, *maps, "!**/{node,partition,membership,confirm}/*", "!**/membership/upgrade/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/lease
             - pkg: github.com/inelpandzic/imdgo/internal/membership/health
 
         # One Raft group.
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,lifecycle,failover,operator,budget,clocksync,upgrade,registry,invalidation}/*"]
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,confirm,lifecycle,failover,operator,budget,clocksync,upgrade,registry,invalidation}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor

@@ -171,6 +171,7 @@ func (n *Node) shutdown() (err error) {
 	n.runShutdownStep(n.partitions.stop)
 	n.runShutdownStep(n.partitions.Wait)
 	n.runShutdownStep(n.Leases.Close)
+	n.runShutdownStep(n.Confirmations.Close)
 	n.runShutdownStep(n.metadata.Detach)
 	n.tasks.running.Wait()
 	n.runShutdownStep(n.metadata.Stop)

@@ -66,6 +66,7 @@ func (n *Node) startIncarnationAs(next incarnation) (*membership.Member, error) 
 	}, replica)
 	pool.Handle(0, rpc.KindMembership, m.Serve)
 	pool.Handle(0, rpc.KindLease, n.Leases.Serve)
+	pool.Handle(0, rpc.KindConfirm, n.Confirmations.Handler(localOf(m)))
 	m.Health.Serve(pool)
 	n.member.Store(m)
 	replica.Run(m)
@@ -241,6 +242,7 @@ func (n *Node) newPool(id *group.Identity) *rpc.Pool {
 // is lost. It counts leader changes, and fails waiting calls if the quorum is lost.
 func (n *Node) onConnectivityChange() {
 	n.partitions.Wake()
+	n.Confirmations.Update()
 	m := n.member.Load()
 	if m == nil {
 		return

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/inelpandzic/imdgo/internal/confirm"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
@@ -49,6 +50,19 @@ func (c *currentMember) incarnation() transport.Incarnation {
 		return m.Metadata().Incarnation
 	}
 	return 0
+}
+
+// local returns the parts of the current incarnation that confirmations need, or false if there is none.
+func (c *currentMember) local() (confirm.Local, bool) {
+	m := c.Load()
+	if m == nil {
+		return confirm.Local{}, false
+	}
+	return localOf(m), true
+}
+
+func localOf(m *membership.Member) confirm.Local {
+	return confirm.Local{Replica: m.Metadata(), Pool: m.Pool(), Health: m.Health}
 }
 
 // serve handles a connection from another node. Each connection is bound to one incarnation of this node,

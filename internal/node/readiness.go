@@ -103,8 +103,9 @@ func (r *Readiness) awaitReady(ctx context.Context, check func(*membership.Membe
 			return r.explainNotReady(err)
 		}
 		if m := r.member.Load(); m != nil && r.Readable() == nil { // otherwise a new incarnation is about to start
-			if err = check(m, ctx); err == nil {
-				return r.partitions.WaitReady(ctx)
+			err = check(m, ctx)
+			if err == nil {
+				return r.finishWaiting(ctx)
 			}
 			if ctx.Err() == nil { // keep the previous reason if the check failed only because ctx is done
 				reason = err
@@ -117,6 +118,15 @@ func (r *Readiness) awaitReady(ctx context.Context, check func(*membership.Membe
 		case <-time.After(interval):
 		}
 	}
+}
+
+// finishWaiting catches up once more, and waits for the partitions. If invalidations have been skipping this node, they
+// did so until the leader learned that it had caught up, so it may lack the last of them; see package confirm.
+func (r *Readiness) finishWaiting(ctx context.Context) error {
+	if err := r.reads.catchUp(ctx); err != nil {
+		return r.explainNotReady(err)
+	}
+	return r.partitions.WaitReady(ctx)
 }
 
 // replayTimeout bounds how long New waits for the replay of the data directory.

@@ -1,0 +1,138 @@
+package confirm
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// A term holds the rounds of this node while it knows one leader, which may be itself.
+type term struct {
+	Local
+	leader     transport.NodeID
+	metadata   *group.Group
+	goroutines *panics.Group
+	ctx        context.Context // canceled when the term ends
+	cancel     context.CancelFunc
+	rounds     rounds // of this node's callers, with the leader
+
+	mu        sync.Mutex                     // guards followers
+	followers map[transport.NodeID]*follower // only on the leader
+}
+
+func newTerm(local Local, leader transport.NodeID, metadata *group.Group, goroutines *panics.Group) *term {
+	t := &term{Local: local, leader: leader, metadata: metadata, goroutines: goroutines}
+	t.ctx, t.cancel = context.WithCancel(local.Replica.Context())
+	t.rounds = rounds{run: t.askLeader, goroutines: goroutines}
+	t.followers = make(map[transport.NodeID]*follower)
+	return t
+}
+
+// await waits for a round with the leader. It returns false if the term has ended, so that the next leader must be
+// asked.
+func (t *term) await(ctx context.Context, index uint64) bool {
+	t.rounds.start(index)
+	t.rounds.await(ctx, index)
+	return t.ctx.Err() == nil
+}
+
+// askLeader runs one round. It retries, because a node can learn of an election before or after the others.
+func (t *term) askLeader(index uint64) {
+	ctx, cancel := context.WithTimeout(t.ctx, timeout)
+	defer cancel()
+	for ctx.Err() == nil {
+		var err error
+		if t.leader == t.Replica.ID() {
+			err = t.awaitMembers(ctx, index)
+		} else {
+			err = t.call(ctx, t.leader, methodAwaitAll, index)
+		}
+		if err == nil {
+			return
+		}
+		wait.Sleep(ctx, retryInterval)
+	}
+}
+
+// awaitMembers waits on the leader until every member has applied index, or is skipped.
+func (t *term) awaitMembers(ctx context.Context, index uint64) error {
+	applied := t.Replica.AwaitApplied(ctx, index) // first, so that no member is blamed for an index that does not exist
+	if !applied {
+		return errUnconfirmed
+	}
+	t.Replica.Proposer.ExpediteCommit()
+	silent := t.Health.Silent()
+	followers := t.currentFollowers()
+	for _, f := range followers {
+		if slices.Contains(silent, f.id) {
+			f.skip()
+		}
+	}
+	followers = slices.DeleteFunc(followers, (*follower).isSkipped)
+	for _, f := range followers {
+		f.rounds.start(index)
+	}
+	for _, f := range followers {
+		f.rounds.await(ctx, index)
+	}
+	if t.ctx.Err() != nil { // the rounds were aborted
+		return errNotLeader
+	}
+	return ctx.Err()
+}
+
+// currentFollowers returns all other members, including non-voters.
+func (t *term) currentFollowers() (all []*follower) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, id := range t.Replica.Servers().IDs() {
+		if id == t.leader {
+			continue
+		}
+		if t.followers[id] == nil {
+			t.followers[id] = newFollower(t.ctx, id, cluster{t.Local, t.metadata}, t.goroutines)
+		}
+		all = append(all, t.followers[id])
+	}
+	return all
+}
+
+// dropRemoved stops waiting for former members, which receive no more entries.
+func (t *term) dropRemoved() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	servers := t.Replica.Servers()
+	for id, f := range t.followers {
+		if !servers.Contains(id) {
+			f.cancel()
+			delete(t.followers, id)
+		}
+	}
+}
+
+// cluster implements [members].
+type cluster struct {
+	Local
+	metadata *group.Group
+}
+
+func (c cluster) awaitApplied(ctx context.Context, id transport.NodeID, index uint64) error {
+	return c.call(ctx, id, methodAwaitApplied, index)
+}
+
+func (c cluster) hasExited(ctx context.Context, id transport.NodeID) bool {
+	return c.Health.HasExited(ctx, id)
+}
+
+func (c cluster) recordDelay(id transport.NodeID, d time.Duration) { c.Health.RecordDelay(id, d) }
+
+func (c cluster) lastIndex() uint64 {
+	_, index := c.metadata.Seen()
+	return index
+}
