@@ -367,6 +367,11 @@ func memberProblems(rows []health.Row) (problems []monitor.Problem) {
 				"the member is slow: "+row.SlowReason+"; its partitions are moved to other members until it is "+
 					"healthy again; check its CPU usage, disk and network"))
 		}
+		if row.DelaysCalls {
+			problems = append(problems, catalog.New("member_delays_calls", row.NodeID,
+				"invalidations and writes with WaitForAll keep waiting for the member, for up to a second each: "+
+					"check its CPU usage, disk and network, or stop it"))
+		}
 		if row.Version != "" && row.Error == "" {
 			releases[row.Version] = row.NodeID
 		}

@@ -42,10 +42,11 @@ var Kinds = map[string]Kind{
 	"member_drained":     {Warning, "members", "%s is drained"},
 	"member_unreachable": {Warning, "members", "%s is unreachable"},
 
-	"not_readable":      {Severe, "replicas", "%s has not caught up"},
-	"replicas_diverged": {Severe, "replicas", "Replicas have diverged"},
-	"member_lagging":    {Warning, "replicas", "%s is lagging"},
-	"member_slow":       {Warning, "replicas", "%s is slow"},
+	"not_readable":        {Severe, "replicas", "%s has not caught up"},
+	"replicas_diverged":   {Severe, "replicas", "Replicas have diverged"},
+	"member_lagging":      {Warning, "replicas", "%s is lagging"},
+	"member_slow":         {Warning, "replicas", "%s is slow"},
+	"member_delays_calls": {Warning, "replicas", "%s keeps delaying invalidations"},
 
 	"entries_lost":          {Past, "entries", "The cluster has lost its entries"},
 	"invalidations_pending": {Warning, "entries", "%s has pending invalidations"},
