@@ -33,18 +33,21 @@ func (s *Shard) Changes(ctx context.Context, timeout time.Duration, keys []strin
 }
 
 // LatestChanges is like [Shard.Changes], but includes all changes that were acknowledged before the call.
-// It reports false if it cannot confirm that within the timeout. If eventual is set, the response of a partition's
-// leader suffices even if that leader may have been deposed.
+// If it cannot confirm that within the timeout, it reports false, and returns what the local replica knows. If eventual
+// is set, the response of a partition's leader suffices even if that leader may have been deposed.
 func (s *Shard) LatestChanges(ctx context.Context, timeout time.Duration, keys []string,
 	eventual bool) (lease.Result, bool) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if s.Err != nil || timeout <= 0 || s.Period().Outage != 0 {
-		return s.Changes(ctx, 0, keys), false
+		return s.History().Changes(ctx, 0, keys), false
 	}
 	err := s.backend.barrier(ctx, eventual)
 	r := s.Changes(ctx, timeout, keys)
-	return r, err == nil && r.Changed != nil
+	if r.Changed == nil {
+		return s.History().Changes(ctx, 0, keys), false
+	}
+	return r, err == nil
 }
 
 // Loaded is a value that a load function returned, encoded for [Shard.SetIfUnchanged].
