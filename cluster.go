@@ -75,9 +75,9 @@ func (c *Cluster) Partitions() []monitor.Partition {
 // that leaves the declared value unchanged. [Cluster.Maps] reports which options are overridden.
 //
 // Configure returns [ErrNotFound] if there is no such map. It returns [ErrInvalid] for a
-// [Consistency], [MaxStaleness], [MaxIdle], [RefreshAfter], [TTLFunc], [TagsFunc] or [SchemaVersion],
-// which each process passes to [OpenMap]. After other errors, the change may have been applied in
-// whole or in part; call Configure again.
+// [Consistency], [MaxStaleness], [MaxIdle], [RefreshAfter], [TTLFunc], [TagsFunc], [SchemaVersion]
+// or [WaitForAll], which each process passes to [OpenMap]. After other errors, the change may have been
+// applied in whole or in part; call Configure again.
 func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) error {
 	return c.cache.manager.Configure(guard.Context(ctx), name, mapOptions(opts), len(opts) == 0)
 }
@@ -85,6 +85,7 @@ func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption)
 // Drop removes a map and its overrides from all nodes, and frees its memory. Dropping a missing map
 // is not an error. A later write through an open [Map] recreates the map with the options that the
 // running processes have declared. After an error, the map may be partly dropped; call Drop again.
+// If this process has opened the map with [WaitForAll], Drop waits for the other instances too.
 func (c *Cluster) Drop(ctx context.Context, name string) error {
 	return c.cache.manager.Drop(guard.Context(ctx), name)
 }

@@ -92,6 +92,33 @@ func ExampleMaxStaleness() {
 	// 350 true
 }
 
+// A login and a logout count on every connected instance as soon as they return, so a load balancer may send the
+// user's next request anywhere.
+func ExampleWaitForAll() {
+	cache, err := imdgo.New()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer cache.Close()
+	sessions, err := imdgo.OpenMap[string, string](cache, "sessions", imdgo.SchemaVersion(1), imdgo.WaitForAll())
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx := context.Background()
+	if err := sessions.Set(ctx, "7f3a", "ada", imdgo.TTL(30*time.Minute)); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(sessions.Get("7f3a")) // the same on every instance
+	if err := sessions.Delete(ctx, "7f3a"); err != nil {
+		log.Fatal(err)
+	}
+	_, found := sessions.Get("7f3a")
+	fmt.Println(found)
+	// Output:
+	// ada true
+	// false
+}
+
 // Snapshot reads all accounts at a single point in time. It sees every transfer that this node had
 // applied when the iteration started, and never half of a concurrent SetMany.
 func ExampleMap_Snapshot() {

@@ -17,7 +17,7 @@ import (
 
 // A MapOption configures a map when it is opened. The options are [TTL], [TTLFunc], [TagsFunc],
 // [MaxIdle], [RefreshAfter], [MaxEntries], [MaxBytes], [EvictionPolicy], [Codec], [CopyOnRead],
-// [SchemaVersion], [Consistency] and [MaxStaleness].
+// [SchemaVersion], [WaitForAll], [Consistency] and [MaxStaleness].
 //
 // TTL, MaxEntries, MaxBytes and EvictionPolicy are replicated: the cluster keeps one value of each
 // per map, and MaxIdle takes the place of TTL. Opening a map declares them for the life of the
@@ -191,6 +191,26 @@ type copyOnRead struct{}
 
 func (copyOnRead) applyMap(s *kv.MapOptions) error {
 	s.CopyOnRead = true
+	return nil
+}
+
+// WaitForAll returns a [MapOption] that makes each write through this map wait until all connected instances have
+// applied it, so that a plain Get on any of them sees it. Use it for sessions and other entries that the next request
+// may read on another instance. It covers Set, Delete, Update and all other writes, but neither loaded values nor the
+// renewals of [MaxIdle].
+//
+// The wait adds up to two round trips. As in [Map.Invalidate], it lasts at most a second, ends when the context is
+// done, and never fails the write. An instance that does not respond delays writes once, and is then skipped until it
+// has caught up. It serves old values meanwhile, unless you bound that with [MaxStaleness].
+//
+// Open the map with WaitForAll on every instance that writes it. [OpenPartitionedMap] returns [ErrInvalid] for this
+// option.
+func WaitForAll() MapOption { return waitForAll{} }
+
+type waitForAll struct{}
+
+func (waitForAll) applyMap(s *kv.MapOptions) error {
+	s.WaitForAll = true
 	return nil
 }
 

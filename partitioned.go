@@ -142,6 +142,7 @@ func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
 }
 
 // Invalidate removes cached copies of data that has changed at its source. See [Map.Invalidate].
+// It waits only until the partitions have committed the removal, so other instances may lag by milliseconds.
 // Partitions retry independently, so one that is unavailable delays only its own keys, and
 // invalidations keep their order only within a partition. A node that is joining the cluster, or has missed the
 // move of a partition, sends the removals once it has caught up.

@@ -78,6 +78,9 @@ func (b batcher) submit(ctx context.Context, op string, kind command.Kind,
 		return err
 	})
 	joined := errors.Join(results...)
+	if joined == nil && len(batches) > 0 {
+		b.m.awaitMembers(ctx)
+	}
 	if joined == nil || len(batches) == 1 {
 		return joined
 	}

@@ -69,7 +69,7 @@ func (s *Shard) awaitPending(ctx context.Context) error {
 	defer cancel()
 	ticket := s.Store.invalidations.Ticket(s.at)
 	for {
-		applied, err := awaitInvalidation(ctx, ticket)
+		applied, err := s.Store.awaitInvalidation(ctx, ticket, false)
 		if applied || err != nil {
 			return err
 		}

@@ -29,7 +29,7 @@ func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 		return m.Wrap(op, err)
 	}
 	m.forget(keys...)
-	_, err = awaitInvalidation(ctx, ticket)
+	_, err = m.Store.awaitInvalidation(ctx, ticket, m.IsReplicated() && len(keys) > 0)
 	return m.Wrap(op, err)
 }
 
@@ -45,7 +45,7 @@ func (m *Map) InvalidateAll(ctx context.Context) (err error) {
 		return m.Wrap(op, err)
 	}
 	m.Store.ForgetAll(m.Name)
-	_, err = awaitInvalidation(ctx, ticket)
+	_, err = m.Store.awaitInvalidation(ctx, ticket, m.IsReplicated())
 	return m.Wrap(op, err)
 }
 
@@ -66,14 +66,21 @@ func (s *Store) InvalidateTags(ctx context.Context, names []string) (applied boo
 		return false, errs.Wrap(op, "", err)
 	}
 	s.Observer.ForgetTags(command.NewTags(names))
-	applied, err = awaitInvalidation(ctx, ticket)
+	applied, err = s.awaitInvalidation(ctx, ticket, len(names) > 0)
 	return applied, errs.Wrap(op, "", err)
 }
 
-func awaitInvalidation(ctx context.Context, t *invalidation.Ticket) (applied bool, err error) {
+// awaitInvalidation waits until this node has applied the ticket's removals, and reports whether it has. If everywhere
+// is set, it then waits for the other members' replicated maps, even if a partition is unavailable.
+func (s *Store) awaitInvalidation(ctx context.Context, t *invalidation.Ticket,
+	everywhere bool) (applied bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait)
 	defer cancel()
-	return t.Await(ctx)
+	applied, err = t.Await(ctx)
+	if everywhere && err == nil {
+		s.node.Confirmations.Await(ctx)
+	}
+	return applied, err
 }
 
 // identity returns the map as the queue of invalidations knows it.

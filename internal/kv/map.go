@@ -28,11 +28,12 @@ type Map struct {
 	Shared   *Shared
 	durations
 
-	guarantee node.Guarantee // the default consistency of reads
-	router    router
-	renewer   renewer
-	opened    *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
-	local     *Shard        // the only shard of a replicated map; nil if the map is partitioned
+	guarantee   node.Guarantee // the default consistency of reads
+	waitsForAll bool           // see awaitMembers
+	router      router
+	renewer     renewer
+	opened      *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
+	local       *Shard        // the only shard of a replicated map; nil if the map is partitioned
 }
 
 // newMap validates the arguments of OpenMap and OpenPartitionedMap. The caller must call finishOpen.
@@ -61,6 +62,9 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	if !schema.untyped {
 		s.sharedOf(name).encoding.Store(uint32(schema.Plan.Encoding()))
 	}
+	if opts.WaitForAll {
+		s.sharedOf(name).waitsForAll.Store(true)
+	}
 	if opts.durations != (durations{}) {
 		counters.Durations.Store(&opts.durations)
 	}
@@ -73,12 +77,13 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 			Name:     name,
 			Declared: len(opts.Declare) > 0,
 		},
-		Schema:    schema,
-		Counters:  counters,
-		Shared:    s.sharedOf(name),
-		durations: opts.durations,
-		guarantee: opts.Read,
-		renewer:   renewer{s, opts.Idle, renewThreshold(opts.Idle)},
+		Schema:      schema,
+		Counters:    counters,
+		Shared:      s.sharedOf(name),
+		durations:   opts.durations,
+		guarantee:   opts.Read,
+		waitsForAll: opts.WaitForAll,
+		renewer:     renewer{s, opts.Idle, renewThreshold(opts.Idle)},
 	}, nil
 }
 
@@ -129,6 +134,7 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 	info, _ := table.Info()
 	m.Target.Format = command.NewFormat(uint8(s.EncodingOf(name, info.Encoding)))
 	if !known.IsPartitioned() {
+		m.waitsForAll = s.WaitsForAll(name)
 		m.local = newReplicatedShard(s, table, m.Target, nil)
 		m.finishOpen(&singleShard{m.local})
 		return &m, nil

@@ -22,6 +22,7 @@ type MapOptions struct {
 	SchemaVersion *uint32 // nil to derive the version from the value type
 	Codecs        []value.Codec
 	CopyOnRead    bool
+	WaitForAll    bool
 }
 
 // durations holds the map options that concern the age of entries. Zero means that an option is not set.

@@ -19,9 +19,14 @@ import (
 // Partitioned is a map whose entries are spread over the partitions.
 type Partitioned struct{ Map }
 
+var errWaitForAll = errs.Invalidf("WaitForAll is for replicated maps: use OpenMap, or Linearizable instead")
+
 // OpenPartitioned opens a partitioned map. It does not wait for other nodes.
 func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Partitioned, error) {
 	const op = "opening"
+	if opts.WaitForAll {
+		return nil, errs.Wrap(op, name, errWaitForAll)
+	}
 	m, err := newMap(s, name, schema, opts)
 	if err != nil {
 		return nil, errs.Wrap(op, name, err)

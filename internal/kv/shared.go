@@ -12,6 +12,8 @@ type Shared struct {
 	pending  invalidation.Set
 	observed atomic.Bool   // writes are reported to the Observer; see Observe
 	encoding atomic.Uint32 // the value.Encoding with which the map was last opened, or 0
+
+	waitsForAll atomic.Bool // a handle has WaitForAll, which then also applies to Drop and to OpenExisting
 }
 
 // An Observer is notified of the keys and tags that this node is about to write or invalidate, even if the

@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
 // Set stores v under key.
@@ -74,7 +75,21 @@ func (m *Map) do(ctx context.Context, op string, kind command.Kind, key Key, siz
 	if err != nil {
 		return command.Result{}, m.Wrap(op, err)
 	}
-	return s.Do(ctx, kind, op, len(key.Encoded)+size, encode)
+	r, err := s.Do(ctx, kind, op, len(key.Encoded)+size, encode)
+	if err == nil {
+		m.awaitMembers(ctx)
+	}
+	return r, err
+}
+
+// awaitMembers follows each successful call that writes explicitly. With WaitForAll, it waits until the other members
+// have applied the write. That includes a call that has changed nothing, which may owe its result to a write that they
+// still lack.
+func (m *Map) awaitMembers(ctx context.Context) {
+	if m.waitsForAll {
+		defer panics.Catch(m.Store.Fail)
+		m.Store.node.Confirmations.Await(ctx)
+	}
 }
 
 // DeleteIfVersion removes the entry under key if its version is old.
@@ -250,6 +265,7 @@ func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 	if u.panic != nil {
 		panic(u.panic)
 	}
+	m.awaitMembers(ctx)
 	return u.changeErr, nil
 }
 

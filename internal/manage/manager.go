@@ -136,11 +136,11 @@ func (m *Manager) Configure(ctx context.Context, name string, opts kv.MapOptions
 		return errs.Wrap(op, name, opts.Err)
 	}
 	affectsReads := opts.Read != (node.Guarantee{}) || opts.Idle != 0 || opts.RefreshAfter != 0
-	affectsWrites := opts.TTLFunc != nil || opts.TagsFunc != nil || opts.SchemaVersion != nil
+	affectsWrites := opts.TTLFunc != nil || opts.TagsFunc != nil || opts.SchemaVersion != nil || opts.WaitForAll
 	changesNothing := len(opts.Declare) == 0 && !reset
 	if affectsReads || affectsWrites || changesNothing {
-		return errs.Wrap(op, name, errs.Invalidf("consistency options, MaxIdle, RefreshAfter, TTLFunc, TagsFunc "+
-			"and SchemaVersion are per-process options and can only be set with OpenMap"))
+		return errs.Wrap(op, name, errs.Invalidf("consistency options, MaxIdle, RefreshAfter, TTLFunc, TagsFunc, "+
+			"SchemaVersion and WaitForAll are per-process options and can only be set with OpenMap"))
 	}
 	return errs.Wrap(op, name, m.store.Configure(forward.WaitForLeader(ctx), name, opts.Declare))
 }
@@ -172,5 +172,9 @@ func (m *Manager) Drop(ctx context.Context, name string) (err error) {
 		_, err = m.node.Do(ctx, 0, encode)
 		results = append(results, err)
 	}
-	return errs.Wrap("dropping", name, errors.Join(results...))
+	err = errors.Join(results...)
+	if err == nil && m.store.WaitsForAll(name) {
+		m.node.Confirmations.Await(ctx)
+	}
+	return errs.Wrap("dropping", name, err)
 }
