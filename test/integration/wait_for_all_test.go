@@ -199,7 +199,7 @@ func TestUnresponsiveMemberDelaysCallsOnce(t *testing.T) {
 	})
 	runFar(t, "or never, if it is known to be down", 5, func(t *testing.T, c *farCluster) {
 		c.Isolate(c.reader)
-		time.Sleep(2 * time.Second)
+		time.Sleep(3 * time.Second)
 		atMost(t, "invalidation", c.invalidate(c.writer), 0)
 		c.Kill(c.leader)
 		ok(t, c.on(c.writer).Set(ctx, "k", 1))

@@ -53,8 +53,8 @@ func (tr *Tracker) RecordDelay(id transport.NodeID, took time.Duration) {
 	}
 }
 
-// Silent returns the members that this leader or its predecessor has found unresponsive, and that have sent nothing
-// since.
+// Silent returns the members that are missing, or that the previous leader has found unresponsive, unless they have
+// just sent something. A member with a round trip of almost a second can be suspect, so that is not enough.
 func (tr *Tracker) Silent() (ids []transport.NodeID) {
 	l := tr.leadership.Load()
 	if l == nil {
@@ -63,7 +63,8 @@ func (tr *Tracker) Silent() (ids []transport.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, m := range l.members {
-		if m.Error == "" {
+		isInherited := m.Error != "" && m.Silence > m.observedSilence
+		if !m.IsMissing() && !isInherited {
 			continue
 		}
 		frames, connected := l.framesFrom(m)
