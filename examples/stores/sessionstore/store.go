@@ -35,10 +35,10 @@ var (
 // Sessions are never evicted; once the map is full, new ones fail with [imdgo.ErrFull]. A flood of
 // visitors can therefore neither log users out nor crowd out the cache's other maps.
 func New(cache *imdgo.Cache, maxBytes int64) (*Store, error) {
-	// Linearizable costs a round trip per read. Without it, an instance could miss a very recent login, and
-	// an isolated instance would accept a session after its logout.
-	sessions, err := imdgo.OpenMap[string, []byte](cache, "sessions",
-		imdgo.SchemaVersion(1), imdgo.Linearizable, imdgo.NoEviction, imdgo.MaxBytes(maxBytes))
+	// With WaitForAll, a login or a logout counts on every connected instance once it returns, and reads stay
+	// local. With MaxStaleness, an isolated instance stops accepting sessions after a second.
+	sessions, err := imdgo.OpenMap[string, []byte](cache, "sessions", imdgo.SchemaVersion(1),
+		imdgo.WaitForAll(), imdgo.MaxStaleness(time.Second), imdgo.NoEviction, imdgo.MaxBytes(maxBytes))
 	if err != nil {
 		return nil, err
 	}

@@ -36,7 +36,7 @@ func open(t *testing.T, node *imdgotest.Node) *Store {
 }
 
 // forEachTopology runs a test on one node, and on three. With three, the reader's link to the leader is
-// slow, so its replica is stale whenever a write returns.
+// slow, so its replica is stale whenever a write commits.
 func forEachTopology(t *testing.T, test func(s stores)) {
 	t.Run("one node", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -199,7 +199,7 @@ func TestALoginAndALogoutCountOnEveryInstance(t *testing.T) {
 	})
 }
 
-func TestIsolatedInstanceAcceptsNoSession(t *testing.T) {
+func TestIsolatedInstanceAcceptsNoSessionAfterALogout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		follower := c.Followers()[0]
@@ -207,6 +207,10 @@ func TestIsolatedInstanceAcceptsNoSession(t *testing.T) {
 		s.commit("token", "data", time.Hour)
 		s.want("token", "data")
 		c.Isolate(follower.Name)
+		time.Sleep(time.Millisecond) // in virtual time, its last contact may be at this very instant
+		if err := s.writer.Delete("token"); err != nil {
+			t.Fatal(err)
+		}
 		if _, found, err := s.reader.Find("token"); found || err == nil {
 			t.Errorf("Find on an isolated node: found = %v, error %v; want an error", found, err)
 		}
