@@ -5,7 +5,7 @@
 //		return err
 //	}
 //	defer cache.Close()
-//	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions", imdgo.SchemaVersion(1))
+//	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions", imdgo.SchemaVersion(1), imdgo.WaitForAll())
 //	if err != nil {
 //		return err
 //	}
