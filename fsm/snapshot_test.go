@@ -109,8 +109,8 @@ func FuzzBuilder(f *testing.F) {
 		maxNotAfter:  9,
 		rows:         []row{{1, 9, command.Result{Code: 1}}},
 	}, 0), []byte{recordMap})
-	f.Add((&Coverage{Through: 1, CheckIns: []CheckIn{{process("a", 1), 1}}, Gaps: []Gap{{End: 2, Version: 3}}}).record(),
-		new(removals).record())
+	c := Coverage{Through: 1, CheckIns: []CheckIn{{process("a", 1), 1}}, Gaps: []Gap{{End: 2, Version: 3}}}
+	f.Add(c.record(), new(removals).record())
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		build := NewBuilder()
 		head := appendHeader(nil, 1, 2, 3, 4, math.MaxInt64, 0, command.Budget{Bytes: math.MaxInt64})

@@ -29,12 +29,21 @@ func (c *Cluster) Reset(a, b string) { c.network.Reset(a, b) }
 // Delay sets the one-way latency between a and b to d. See [Net.Delay].
 func (c *Cluster) Delay(a, b string, d time.Duration) { c.network.Delay(a, b, d) }
 
-// Advance moves every node's clock forward by d without blocking. It affects TTLs, but not timeouts
-// or elections.
+// Advance moves every node's clock forward by d. It affects TTLs, but not timeouts or elections.
+// It waits up to a second for the nodes to check in, so that GetOrLoad does not take the jump for an outage.
 //
 // Call [Cluster.Converged] first, so that every node has applied all writes. If a newly started
 // node receives an earlier write after Advance, its clock can lag by d for about a second.
-func (c *Cluster) Advance(d time.Duration) { c.clock.Advance(d) }
+func (c *Cluster) Advance(d time.Duration) {
+	c.clock.Advance(d)
+	var managers []*manage.Manager
+	for _, n := range c.Nodes() {
+		managers = append(managers, manage.Of(n.Cache))
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	manage.CatchUpWithClock(ctx, managers)
+}
 
 // Jump moves one node's clock forward by d. See [Clock.Jump].
 func (c *Cluster) Jump(name string, d time.Duration) { c.clock.Jump(name, d) }

@@ -45,6 +45,26 @@ func (s *Store) awaitReady(ctx context.Context) error {
 	}
 }
 
+// CheckIn checks in without waiting for the next tick, if that is due and the node reaches a leader.
+func (s *Store) CheckIn(ctx context.Context) error {
+	if s.checkIns == nil || s.node.Outage() != 0 {
+		return nil
+	}
+	return s.checkIns.CheckIn(ctx)
+}
+
+// ApplyCheckIns waits until the check-ins that all nodes have made so far count on this one, if it reaches a leader.
+func (s *Store) ApplyCheckIns(ctx context.Context) error {
+	if s.node.Outage() != 0 {
+		return nil
+	}
+	if err := s.node.Reads.Barrier(ctx); err != nil {
+		return err
+	}
+	s.confirmations.Renew(ctx)
+	return nil
+}
+
 // CheckInAge returns the age of the oldest check-in in the local replica, or 0 if there is none.
 func (s *Store) CheckInAge() time.Duration {
 	c := s.node.Coverage()

@@ -93,6 +93,9 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 	s.registry = registry.NewClient(n, &registryReplicas{n}, n.MetadataState().Registry, s.Log, &s.LogLimiter)
 	s.Go(func() { s.registry.Run(s.closing) })
 	s.confirmations = &checkin.Confirmations{Node: n, Closing: s.closing, Go: s.Go}
+	if cfg.Listener != nil || cfg.DataDir != "" { // otherwise the entries do not outlive their only writer
+		s.startCheckIns()
+	}
 	return n, nil
 }
 

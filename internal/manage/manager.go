@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
@@ -150,6 +151,17 @@ func (m *Manager) DiscardInvalidations() {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = m.store.FlushInvalidations(ctx) // the error is kept, and Close returns it
+}
+
+// CatchUpWithClock makes running nodes check in after a test has advanced their clocks, which would otherwise put their
+// entries in doubt until the next tick. It gives up on nodes that do not respond, whose entries are rightly in doubt.
+func CatchUpWithClock(ctx context.Context, nodes []*Manager) {
+	isBehind := func(m *Manager) bool { return m.store.CheckInAge() > fsm.GracePeriod(fsm.StalenessBound)/2 }
+	if !slices.ContainsFunc(nodes, isBehind) {
+		return
+	}
+	panics.ForEach(nodes, func(_ int, m *Manager) error { return m.store.CheckIn(ctx) })
+	panics.ForEach(nodes, func(_ int, m *Manager) error { return m.store.ApplyCheckIns(ctx) })
 }
 
 // Drop removes the map with this name and its overrides from all nodes, and frees its memory.

@@ -222,6 +222,10 @@ func (g *gatherer) writes() {
 		g.stats.DiscardedLoads)
 	g.gauge("pending_invalidations", "Number of invalidations on this node that have yet to be applied.",
 		float64(g.stats.PendingInvalidations))
+	g.gauge("check_in_age_seconds", "Time since every member was last known to have no lost invalidation.",
+		g.store.CheckInAge().Seconds())
+	g.counter("invalidation_gaps_total", "Total number of periods in which invalidations may have been lost.",
+		g.store.Gaps())
 	barriers := m.ReadBarriers.Read()
 	g.add(monitor.Counter, "read_barriers_total", "Total number of read barriers for linearizable reads.",
 		sample(float64(barriers.Count()), "result", "ok"), sample(float64(m.FailedReadBarriers.Load()), "result",

@@ -32,6 +32,9 @@ import (
 type Store interface {
 	// PendingInvalidations returns the number of invalidations that are not yet applied, and the age of the oldest.
 	PendingInvalidations() (n int, age time.Duration)
+	// CheckInAge returns the age of the oldest check-in, and Gaps the number of gaps that this process has seen.
+	CheckInAge() time.Duration
+	Gaps() uint64
 	// EncodingOf returns the encoding of a map's values, given the one in its [fsm.MapInfo].
 	EncodingOf(name string, latest uint8) value.Encoding
 	// Readable returns nil if the node can serve local reads.

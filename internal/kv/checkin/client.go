@@ -24,8 +24,11 @@ import (
 )
 
 const (
-	// interval is the cluster time between check-ins, and the timeout of each.
+	// interval is the cluster time between check-ins.
 	interval = 5 * time.Second
+	// checkInTimeout lets a check-in pass a long queue of writes. It also limits how often a node that receives a
+	// snapshot checks in, because that node sees no results, so it must be well below [fsm.GracePeriod].
+	checkInTimeout = 10 * time.Second
 	// tick is how often a process looks whether a check-in is due.
 	tick = time.Second
 	// firstTick replaces tick just after the start, because the node is not ready before its first check-in.
@@ -74,7 +77,7 @@ type Client struct {
 	stop      context.CancelFunc
 	checkedIn atomic.Bool // a check-in has succeeded
 
-	// turn is held during a check-in, and guards the fields below. Unlike with a mutex, the wait for it can be canceled.
+	// turn is held during a check-in, and guards the fields below. A wait for it can be canceled.
 	turn           chan struct{}
 	attempted      bool   // a check-in may be in the log
 	cluster        uint64 // the cluster of the last check-in that succeeded
@@ -112,7 +115,7 @@ func (c *Client) HasCheckedIn() bool { return c.checkedIn.Load() }
 
 // CheckIn checks in, if that is due. It does nothing once the client has stopped.
 func (c *Client) CheckIn(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, interval)
+	ctx, cancel := context.WithTimeout(ctx, checkInTimeout)
 	defer cancel()
 	defer context.AfterFunc(c.running, cancel)()
 	err := c.inTurn(ctx, func() error { return c.checkIn(ctx) })
@@ -151,7 +154,7 @@ func (c *Client) checkIn(ctx context.Context) error {
 func isLaterInterval(t, previous int64) bool { return t/int64(interval) > previous/int64(interval) }
 
 // CheckOut stops the client, and tells the cluster that this process has lost no invalidation. None may be pending, or
-// be made afterwards. A failure only causes reloads, so CheckOut does not wait for a leader that is known to be missing.
+// be made afterwards. A failure only causes reloads, so CheckOut does not wait during an outage.
 func (c *Client) CheckOut(ctx context.Context) {
 	if c.running.Err() != nil {
 		return

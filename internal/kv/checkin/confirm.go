@@ -20,7 +20,7 @@ type Partition interface {
 }
 
 // Confirmations tracks up to which time this node's reads of each partition include all invalidations. It costs
-// nothing until that is first asked. It is safe for concurrent use.
+// nothing until that is first needed. It is safe for concurrent use.
 type Confirmations struct {
 	Node    Node
 	Closing context.Context
@@ -67,7 +67,7 @@ func (cs *Confirmations) activate() {
 // Renew renews the confirmations that are in use and due.
 func (cs *Confirmations) Renew(ctx context.Context) {
 	// The time is read first. An invalidation that a check-in covers was committed before that check-in, and so before
-	// the partitions are asked.
+	// the reads below.
 	next := &evidence{cluster: cs.Node.Cluster(), through: cs.Node.Coverage().Through}
 	due := cs.due(next)
 	if len(due) == 0 || cs.Node.Outage() != 0 {
