@@ -47,8 +47,10 @@ func TestNestedLoadOnLaggingFollowerStoresNoStaleValue(t *testing.T) {
 				}
 				ok(t, mapOn[string](t, c, leader, "bulk").SetMany(ctx, bulk))
 				row.Store(1)
-				ok(t, mapOn[int64](t, c, leader, "prices").Invalidate(ctx, "tea"))
-				ok(t, mapOn[int64](t, c, leader, "pages").Invalidate(ctx, "tea"))
+				canceled := ctxWithin(0) // so that the calls do not wait for the follower
+				ok(t, mapOn[int64](t, c, leader, "prices").Invalidate(canceled, "tea"))
+				ok(t, mapOn[int64](t, c, leader, "pages").Invalidate(canceled, "tea"))
+				synctest.Wait()
 				page(follower) // may return the old price
 				time.Sleep(2 * time.Second)
 				wantResults(t, page(follower), "1 <nil>", page(leader), "1 <nil>")

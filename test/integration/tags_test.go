@@ -403,7 +403,8 @@ func TestLoadThatReadsALaggingReplicaIsDiscarded(t *testing.T) {
 		for range 300 {
 			ok(t, backlog.Set(ctx, "k", nil))
 		}
-		invalidateTags(t, leader, "tea")
+		ok(t, leader.Cache.InvalidateTags(ctxWithin(0), "tea")) // without waiting for n
+		synctest.Wait()
 		wantResults(t, result(pages.GetOrLoad(ctx, "tea/page", func(context.Context, string) (int, error) {
 			row, _ := rows.Get("tea/row")
 			time.Sleep(2 * time.Second) // until the replica has caught up
