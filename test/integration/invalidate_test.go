@@ -338,6 +338,8 @@ func TestInvalidationOfAnotherTypeIsDroppedAndLogged(t *testing.T) {
 		eventually(t, "nothing is pending", func() bool { return pendingCount(node) == 0 })
 		settle()
 		wantResults(t, result(s.log.count("event=invalidations_dropped")), "1")
+		time.Sleep(10 * time.Second) // until the next check-in reports the loss, which each node logs
+		wantResults(t, result(s.log.count("event=invalidation_gap member="+node.Name)), "3")
 	})
 }
 

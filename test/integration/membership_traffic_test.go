@@ -22,7 +22,8 @@ func TestIdleNonVotersCauseLittleTraffic(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		after := f.Net().Traffic(leader)
 		atMost(t, "connections that the leader opens", after.Dials-before.Dials, 0)
-		atMost(t, "the leader's messages per second", int(after.Writes-before.Writes)/10, 350*pods/30)
+		checkIns := pods * (1 + 2*5) / 5 // every 5 s, a response to each pod, and five entries with commit notices
+		atMost(t, "the leader's messages per second", int(after.Writes-before.Writes)/10, 350*pods/30+checkIns)
 	})
 }
 

@@ -103,11 +103,19 @@ func (c *Client) Run(onTick func()) {
 		delay := wait.UntilNextTick(tick)
 		if c.HasCheckedIn() {
 			onTick()
+			delay = min(delay, c.untilNextInterval())
 		} else {
 			delay = min(delay, max(time.Since(start)/50, firstTick))
 		}
 		wait.Sleep(c.running, delay)
 	}
+}
+
+// untilNextInterval returns the time until the next check-in is due. That is the same moment on all nodes, whatever
+// their wall clocks say, so their check-ins share a few log entries.
+func (c *Client) untilNextInterval() time.Duration {
+	now, _ := c.node.Time()
+	return max(interval-time.Duration(now)%interval, time.Millisecond)
 }
 
 // HasCheckedIn reports whether the cluster has learned of this process, so that it would notice its crash.
@@ -149,8 +157,7 @@ func (c *Client) checkIn(ctx context.Context) error {
 	return nil
 }
 
-// isLaterInterval reports whether t lies in a later interval than previous. The intervals are the same on all nodes, so
-// their check-ins tend to share a log entry.
+// isLaterInterval reports whether t lies in a later interval than previous.
 func isLaterInterval(t, previous int64) bool { return t/int64(interval) > previous/int64(interval) }
 
 // CheckOut stops the client, and tells the cluster that this process has lost no invalidation. None may be pending, or
