@@ -40,6 +40,10 @@ const (
 	slotBit                // the entry has a slot in its map's read table
 	decodedBit             // that slot has a decoded value
 
+	// The next 21 bits hold a [Validation].
+	validationShift = 3
+	validationBits  = (revalidated<<1 - 1) << validationShift
+
 	// The top 8 bits count the reads without a slot. The counter is per entry, so that readers of different keys
 	// do not contend, and frequently read keys are admitted first.
 	readCounterShift = 24

@@ -113,6 +113,7 @@ func (m *Map) Replace(e *Entry, v *Value, now int64) {
 	size := v.size()
 	m.bytes += int64(size.bytes() - e.size.bytes())
 	e.value.Store(v)
+	e.clearValidation()
 	e.size = size
 	e.hook.MarkRead()
 	m.readBudget.entryChanged(&m.readTable, &m.index, e, nil)
