@@ -1,6 +1,7 @@
 package value
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"reflect"
@@ -64,6 +65,15 @@ func (p *Plan) Validate(b []byte) error {
 		return nil
 	}
 	return p.decodeValue(b, pointerOf(reflect.New(p.typ)))
+}
+
+// Equal reports whether a and b are encodings of equal values. Their bytes can differ in the order of a map's keys.
+func (p *Plan) Equal(a, b []byte) bool {
+	if p.Encoding() == Raw || len(a) != len(b) {
+		return bytes.Equal(a, b)
+	}
+	isEqual, err := p.decodeEqual(a, b)
+	return isEqual && err == nil
 }
 
 // Typed encodes and decodes values of type V. It is safe for concurrent use.
