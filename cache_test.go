@@ -615,6 +615,10 @@ func getAllocatesNothing[K imdgo.Key](t *testing.T, c *imdgo.Cache, key K) {
 	if n := testing.AllocsPerRun(10_000, func() { got, _ = p.Get(t.Context(), key) }); n != 0 || got != "v" {
 		t.Errorf("partitioned Get with a key of type %T returned %q after %v allocations", key, got, n)
 	}
+	n = testing.AllocsPerRun(10_000, func() { got, _ = p.GetOrLoad(t.Context(), key, load) })
+	if n != 0 || got != "v" {
+		t.Errorf("partitioned GetOrLoad with a key of type %T returned %q after %v allocations", key, got, n)
+	}
 }
 
 func TestParseBookmarkRejectsInvalidInput(t *testing.T) {

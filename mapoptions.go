@@ -374,35 +374,31 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// RefreshAfter is a [MapOption] that enables refresh-ahead. If GetOrLoad or GetOrLoadMany finds a
-// value older than the given duration, it returns that value immediately, and one node reloads it
-// in the background. Entries that are not requested are not refreshed. Each entry becomes due at a
-// random point in the last tenth of the duration, so that entries that were loaded together drift
-// apart.
+// RefreshAfter is a [MapOption] that enables refresh-ahead. If GetOrLoad or GetOrLoadMany finds a value older than the
+// given duration, it returns that value immediately, and one node reloads it in the background. Each entry becomes due
+// at a random point in the last tenth of the duration, and at the latest after nine tenths of its TTL. Its age counts
+// from the last load or Set; Expire, Update, Increment and SetIfVersion keep the age. The duration must be positive,
+// and the map must be opened with a longer [TTL], or with [TTLFunc] in place of a TTL.
 //
-// A refresh runs after its caller has returned, so no load of such a map, not even the first, sees the
-// values of the caller's context. Put whatever the load needs, such as a tenant, into the key.
+// A refresh runs after its caller has returned, so no load of such a map, not even the first, sees the values of the
+// caller's context. Put whatever the load needs, such as a tenant, into the key.
 //
-// An entry with a short TTL is due earlier, after nine tenths of that TTL. Its age counts from the last
-// load or Set; Expire, Update, Increment and SetIfVersion keep the age. A refreshed value
-// receives the TTL of any other loaded value. The duration must be positive, and the map must be opened
-// with a longer [TTL], or with [TTLFunc] in place of a TTL.
-//
-// A refresh removes the entry if the load function returns an error that matches [ErrNotFound], omits
-// the key in GetOrLoadMany, or returns a value that is too large or that TTLFunc does not cache. It never
-// overwrites or removes a newer value, and never resurrects a deleted entry.
+// A refresh removes the entry if the load function returns an error that matches [ErrNotFound], omits the key in
+// GetOrLoadMany, or returns a value that is too large or that TTLFunc does not cache. It never overwrites or removes a
+// newer value, and never resurrects a deleted entry.
 //
 // # Failures
 //
-// After any other error, or a panic, the entry stays until it expires, and the node logs the event
-// refresh_failed. Later requests try again with exponential backoff, for the cluster as a whole: the
-// delay doubles from one second up to the duration, and jitter shortens it by up to half. The load function's
-// context is canceled when the entry expires, but not before the duration of [WithTimeout]. A node runs at most
-// 256 refreshes per map.
+// After any other error, or a panic, the entry stays until it expires, and the node logs the event refresh_failed.
+// Later requests try again with exponential backoff, for the cluster as a whole: the delay doubles from one second up
+// to the duration. The load function's context is canceled when the entry expires, but not before the duration of
+// [WithTimeout]. A node runs at most 256 refreshes per map.
 //
-// A node that has had no leader for a second refreshes for itself, at most once a second per key, and keeps the value
-// for up to 10 s. So does a node whose refreshed value the cluster cannot take. From then on, its GetOrLoad treats the
-// old entry as missing.
+// If an invalidation may have been lost, GetOrLoad waits for the reload, as in any map. But if that fails, or takes
+// half of the caller's time, the call returns the old value.
+//
+// A node that has had no leader for a second refreshes for itself. If the value has changed, the node keeps it for up
+// to 10 s, and from then on its GetOrLoad treats the old entry as missing.
 type RefreshAfter time.Duration
 
 func (d RefreshAfter) applyMap(s *kv.MapOptions) error {

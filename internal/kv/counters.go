@@ -31,6 +31,7 @@ type Loads struct {
 	Shared                 atomic.Uint64 // values that callers received from another caller's load, on any node
 	Discarded, StoreErrors atomic.Uint64 // loaded values not stored because the key changed, or because of an error
 	Skipped                atomic.Uint64 // the StoreErrors that yielded to other writes
+	Reloads                atomic.Uint64 // keys that were loaded because their cached value was in doubt
 	Latency                metrics.Durations
 }
 

@@ -14,9 +14,9 @@ import (
 // reader is the part of a local read that does not depend on the types of a map.
 type reader struct {
 	m *Map
-	// CallerCountsMisses stops the reader from counting misses. GetOrLoad sets it, because after a miss it may
-	// still find the value in this node's unreplicated cache of loaded values.
-	CallerCountsMisses bool
+	// CanLoad is set for GetOrLoad. [Typed.Get] then misses the entries that may need a reload, and the reader counts
+	// no misses, because a closer look may still find a value to return.
+	CanLoad bool
 
 	// The fields below are derived from m, which saves a hit several pointer dereferences.
 	table          *fsm.Table // nil if m is partitioned
@@ -49,10 +49,17 @@ func (r *reader) isRestricted() bool { return r.bounded || r.pending.IsActive() 
 
 // miss counts a miss, and returns false.
 func (r *reader) miss() bool {
-	if !r.CallerCountsMisses {
+	if !r.CanLoad {
 		r.m.Counters.Misses.add()
 	}
 	return false
+}
+
+// mayNeedReload is a cheap test for the entries that GetOrLoad may be unable to use. It leaves the foreign ones to
+// [Typed.Get], which counts them.
+func (r *reader) mayNeedReload(found store.Found) bool {
+	isSuspect := r.m.MayBeInDoubt(found.Value.Birth()) || found.Entry.Validation() == store.Superseded
+	return isSuspect && r.format.CanRead(found.Value.Format())
 }
 
 // recheckExpiry returns found with the result of [unexpired] as its value.

@@ -10,6 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/store"
 )
 
 // This file implements the lookups of GetOrLoad, which treat an unresponsive cluster as a miss.
@@ -82,17 +83,47 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	return err == nil
 }
 
-// FindForeign returns the entry under key in the local replica if it is foreign, which [Typed.Get] reports as a
-// miss.
-func (m *Map) FindForeign(key string) (e group.Entry, ok bool) {
-	if !m.mayReadLocally(key) {
+// FindLocal returns the entry under key that [Typed.Get] finds, even if it is foreign or needs a reload.
+func (m *Map) FindLocal(key string) (group.Entry, bool) {
+	if !m.isCurrent() {
+		return group.Entry{}, false
+	}
+	return m.local.Peek(key)
+}
+
+// Peek returns the entry under key in this node's replica, however stale that is. It disregards an entry that has
+// expired, or whose invalidation is pending.
+func (s *Shard) Peek(key string) (e group.Entry, ok bool) {
+	if s.Err != nil || s.Hides(key) {
 		return e, false
 	}
-	found := m.local.findVisible(key)
-	if v := found.Value; v == nil || !m.Checker.IsForeign(v.Format()) || m.Store.node.Expired(v.Expiry()) {
+	found := s.findVisible(key)
+	if found.Value == nil || s.Store.node.Expired(found.Value.Expiry()) {
 		return e, false
 	}
 	return group.EntryOf(found.Entry, found.Value), true
+}
+
+// Validation returns the validation of this node's copy of e, or 0 if it has none.
+func (s *Shard) Validation(e group.Entry) store.Validation {
+	own, v := e.Local()
+	if own == nil {
+		own, v = s.Table.Lookup(s.Target.Type, e.Key)
+	}
+	if v == nil || v.Version() != e.Version {
+		return 0
+	}
+	return own.Validation()
+}
+
+// SetValidation sets the validation of this node's copy of e, if it has one. Only the key and version of e matter.
+func (s *Shard) SetValidation(e group.Entry, validation store.Validation) {
+	if s.Err != nil {
+		return
+	}
+	if own, v := s.Table.Lookup(s.Target.Type, e.Key); v != nil {
+		own.SetValidation(e.Version, validation)
+	}
 }
 
 // probeLocally tries to serve a lookup from this node's replica, and reports whether it could.

@@ -131,16 +131,6 @@ func (m *Map) isCurrent() bool {
 	return !m.guarantee.Bounded || m.Store.node.Reads.IsCurrent(m.guarantee.Staleness)
 }
 
-// peek returns the local entry under key, even if it expired.
-func (m *Map) peek(key string) (h Hit) {
-	defer panics.Catch(m.Store.Fail)
-	h.Shard = m.local
-	if e, v := m.local.Table.Lookup(m.Target.Type, key); v != nil {
-		h.Entry = group.EntryOf(e, v)
-	}
-	return h
-}
-
 // unexpired returns v, the value that a reader loaded from e, or nil if v has expired. If a write has
 // replaced v in the meantime, unexpired checks the new value instead. Reporting a miss would be wrong in
 // that case: the entry was never absent, so watchers get no event that would correct the miss.

@@ -46,7 +46,7 @@ func (s *RefreshSchedule) Age(e group.Entry) time.Duration {
 func (s *RefreshSchedule) mayBeDue(table *fsm.Table, kind command.MapType, key string) bool {
 	defer panics.Catch(s.node.Fail)
 	_, v := table.Lookup(kind, key)
-	if v == nil {
+	if v == nil || !s.format.CanRead(v.Format()) {
 		return false
 	}
 	earliest, _ := s.dueBetween(v.Birth(), v.Expiry())

@@ -143,13 +143,16 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 		return t.miss()
 	}
 
-	// 3. Check the expiry. An entry is due if it has expired, or needs a renewal.
+	// 3. Check the expiry. An entry is due if it has expired, or needs a renewal. GetOrLoad also checks for doubt.
 	due := t.node.Expired(found.Expiry() - t.renewThreshold)
 	if due {
 		found = t.recheckExpiry(found)
 		if found.Value == nil {
 			return t.miss()
 		}
+	}
+	if t.CanLoad && t.mayNeedReload(found) {
+		return false
 	}
 
 	// 4. Take the value that another reader has decoded, or decode it.
@@ -181,8 +184,15 @@ func (t *Typed[K, V]) GetMany(keys []K) map[K]V {
 	return values
 }
 
-// Peek returns the local entry under key in a replicated map, without counting a read.
-func (t *Typed[K, V]) Peek(key K) Hit { return t.m.peek(t.keys.EncodeIn(new(value.KeyBuffer), key)) }
+// Peek returns the entry under key if this node holds it, and can provide the map's consistency without waiting. It
+// counts no read, and does not allocate.
+func (t *Typed[K, V]) Peek(key K) Hit {
+	k, isString := t.keys.AsString(key)
+	if !isString {
+		k = t.keys.EncodeIn(new(value.KeyBuffer), key)
+	}
+	return t.m.readLocally(t.routed(key, k))
+}
 
 // MayBeDue reports whether the local entry under key in a replicated map may be due for a refresh. It is a
 // cheap test that lets most reads skip [Typed.Peek] and [RefreshSchedule.IsDue].
@@ -224,11 +234,7 @@ func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions) (V,
 	if opts.Explicit || opts.Err != nil || !guard.IsActive(ctx) {
 		return t.Read(guard.Context(ctx), key, opts)
 	}
-	k, isString := t.keys.AsString(key)
-	if !isString {
-		k = t.keys.EncodeIn(new(value.KeyBuffer), key)
-	}
-	h := t.m.readLocally(t.routed(key, k))
+	h := t.Peek(key)
 	if !h.Found() {
 		return t.Read(guard.Context(ctx), key, opts)
 	}

@@ -102,8 +102,8 @@ func (s *Shard) setIfUnchanged(ctx context.Context, values []Loaded, since, tags
 		skipped += int(r.Version)
 
 		// An operation is atomic, so one value can cause the whole batch to be rejected. Split an oversized
-		// batch in half. If the cache is full, retry only the removals.
-		var removals []Loaded
+		// batch in half. If the cache is full, retry only what may need no room.
+		var retried []Loaded
 		switch tooLarge := errors.Is(opErr, errs.ErrTooLarge); {
 		case opErr == nil:
 			continue
@@ -116,18 +116,27 @@ func (s *Shard) setIfUnchanged(ctx context.Context, values []Loaded, since, tags
 				since, tagsSince, ttl)
 			opErr = errors.Join(opErr, removeErr)
 		case errors.Is(opErr, errs.ErrFull):
-			removals = slices.DeleteFunc(slices.Clone(batch), func(v Loaded) bool { return !v.isRemoval() })
-			if len(removals) < n {
-				set(removals)
+			retried = withoutGrowth(batch)
+			if len(retried) < n {
+				set(retried)
 			}
 		}
-		failed += n - len(removals)
+		failed += n - len(retried)
 		err = opErr
 	}
 	return skipped, failed, err
 }
 
 func (v Loaded) isRemoval() bool { return v.TTL == command.Remove }
+
+// withoutGrowth returns the values that add no entry, or if that is all of them, the removals.
+func withoutGrowth(values []Loaded) []Loaded {
+	isNew := func(v Loaded) bool { return v.Old == 0 && !v.isRemoval() }
+	if slices.ContainsFunc(values, isNew) {
+		return slices.DeleteFunc(slices.Clone(values), isNew)
+	}
+	return slices.DeleteFunc(slices.Clone(values), func(v Loaded) bool { return !v.isRemoval() })
+}
 
 // A TagCheck determines whether any tag of a loaded value has been invalidated since the load started.
 type TagCheck struct {

@@ -182,9 +182,9 @@ func (l *Load) keySet(keys []string) keySet {
 	return k
 }
 
-// Acquire requests leases on keys, and waits for the response until deadline. For a refresh, old holds the
-// versions of the entries to replace, and maxBackoff limits the delay between attempts; otherwise old is
-// nil. After an error, the leader may still grant the leases.
+// Acquire requests leases on keys, and waits for the response until deadline. old holds the versions of the
+// entries to replace, and may be nil if there are none. For a refresh, maxBackoff limits the delay between attempts;
+// otherwise it is 0. After an error, the leader may still grant the leases.
 func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, old []uint64,
 	maxBackoff time.Duration) (Response, error) {
 	var set, at int
@@ -206,10 +206,12 @@ func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, o
 
 // Await waits until one of the Busy keys has another status, or for PollInterval. From hedgeAt on, it
 // requests a hedge: a second lease on the same keys, in case the load that holds the first one hangs.
-// timeout limits the round trip.
-func (l *Load) Await(ctx context.Context, timeout time.Duration, keys []string, hedgeAt time.Time) (Response, error) {
+// timeout limits the round trip, and old is as for Acquire.
+func (l *Load) Await(ctx context.Context, timeout time.Duration, keys []string, old []uint64,
+	hedgeAt time.Time) (Response, error) {
 	l.waited = true
-	q := awaitRequest{keySet: l.keySet(keys), MaxAge: l.maxAge, Waited: time.Since(l.busySince), Timeout: PollInterval}
+	q := awaitRequest{keySet: l.keySet(keys), MaxAge: l.maxAge, Waited: time.Since(l.busySince), Timeout: PollInterval,
+		Old: old}
 	if left := time.Until(hedgeAt); left > 0 {
 		q.Timeout = min(left, PollInterval)
 	} else {

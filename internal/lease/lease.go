@@ -49,7 +49,8 @@ const (
 	Granted
 	// Busy means that another node holds the lease, or that a refresh must back off.
 	Busy
-	// Found means that the key has a value that the node can read. For a refresh, it means that the entry changed.
+	// Found means that the key has a value that the node can read, other than the one that it is replacing. For a
+	// refresh, it means that the entry changed.
 	Found
 	// Absent means that the load that the node waited for found no value in the source.
 	Absent

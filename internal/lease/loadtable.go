@@ -187,6 +187,10 @@ func (l *loadLease) find(o owner) *holder {
 	return nil
 }
 
+func (v keyView) hasEntryOtherThan(version uint64) bool {
+	return v.entryVersion != 0 && v.entryVersion != version
+}
+
 func (v keyView) grant() *holder {
 	v.holders = append(v.holders, holder{v.requester, v.groupVersion, v.now, v.now.Add(loadTTL)})
 	v.lastAbsentLoad = holder{}
@@ -195,13 +199,10 @@ func (v keyView) grant() *holder {
 
 // acquire serves the first request of a load.
 func (t *loadTable) acquire(q *acquire, process uint64) Result {
-	refresh := len(q.Old) > 0
+	isRefresh := q.MaxBackoff != 0
 	r, _ := t.decide(&q.keySet, process, true, func(i int, v keyView) (Status, *holder) {
-		var expected uint64 // the version that the load is to replace
-		if refresh {
-			expected = q.Old[i]
-		}
-		if v.entryVersion != expected {
+		old := q.Old.at(i)
+		if v.hasEntryOtherThan(old) || (isRefresh && v.entryVersion != old) {
 			return Found, nil
 		}
 		v.revoke(func(h holder) bool { return v.now.Sub(h.start) >= q.MaxAge })
@@ -217,7 +218,7 @@ func (t *loadTable) acquire(q *acquire, process uint64) Result {
 			return Busy, nil
 		}
 		// A refresh of a node-local value has no entry to replace, and each node needs its own.
-		if expected != 0 && !t.admitRefresh(v, q.MaxBackoff) {
+		if isRefresh && old != 0 && !t.admitRefresh(v, q.MaxBackoff) {
 			return Busy, nil
 		}
 		v.grant()
@@ -253,9 +254,9 @@ func (t *loadTable) admitRefresh(v keyView, maxBackoff time.Duration) bool {
 // started to wait. It does not wait for loads that started after cutoff. Otherwise it could wait forever
 // for a key that is invalidated more often than a load can complete.
 func (t *loadTable) await(q *awaitRequest, process uint64, cutoff time.Time) (Result, wakeup) {
-	return t.decide(&q.keySet, process, true, func(_ int, v keyView) (Status, *holder) {
+	return t.decide(&q.keySet, process, true, func(i int, v keyView) (Status, *holder) {
 		switch h := v.find(v.requester); {
-		case v.entryVersion != 0:
+		case v.hasEntryOtherThan(q.Old.at(i)):
 			return Found, nil
 		case h != nil && h.owner == v.requester: // the previous response was lost
 			return Granted, nil

@@ -169,6 +169,28 @@ func TestRefreshesBackOff(t *testing.T) {
 	})
 }
 
+func TestReloadWaitsForAnotherEntry(t *testing.T) {
+	withLeader(t, func(l leader) {
+		l.set()
+		old := versions{l.state.Version()}
+		reload := func(by uint64) Result { return l.acquire(&acquire{keySet: k, MaxAge: time.Minute, Old: old}, by) }
+		poll := func(by uint64) Result {
+			r, _ := l.await(&awaitRequest{keySet: k, MaxAge: time.Minute, Old: old}, by, time.Now())
+			return r
+		}
+		l.want(reload(a), Granted)
+		l.want(reload(b), Busy)
+		l.want(poll(b), Busy)
+		l.release(&release{keySet: k}, a)
+		l.want(reload(c), Granted) // there is no backoff
+		l.set()
+		l.want(poll(b), Found)
+		l.want(reload(d), Found)
+		l.delete("k")
+		l.want(reload(d), Granted)
+	})
+}
+
 func TestLoadLeasesAreBounded(t *testing.T) {
 	withLeader(t, func(l leader) {
 		for i := range l.limit {

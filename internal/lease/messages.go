@@ -149,10 +149,20 @@ type batchResponse struct {
 type acquire struct {
 	keySet
 	MaxAge time.Duration `msgpack:"maxAge"` // older leases are revoked, because their loads may be hanging
-	// Old and MaxBackoff apply only to a refresh. Old holds the versions of the entries to replace, and
-	// MaxBackoff limits the delay between attempts.
-	Old        []uint64      `msgpack:"old"`
+	Old    versions      `msgpack:"old"`
+	// MaxBackoff limits the delay between the attempts of a refresh. It is 0 for any other load.
 	MaxBackoff time.Duration `msgpack:"maxBackoff"`
+}
+
+// versions holds, for each key, the version of the entry that its load is to replace, or 0. It may be empty if all
+// are 0.
+type versions []uint64
+
+func (v versions) at(i int) uint64 {
+	if len(v) == 0 {
+		return 0
+	}
+	return v[i]
 }
 
 // release releases the leases of a load.
@@ -197,6 +207,11 @@ type awaitRequest struct {
 	Waited  time.Duration `msgpack:"waited"`  // time since the keys were first Busy; newer leases are ignored
 	Timeout time.Duration `msgpack:"timeout"` // at most PollInterval
 	Hedge   bool          `msgpack:"hedge"`   // requests a second lease, in case the first load hangs
+	Old     versions      `msgpack:"old"`
+}
+
+func (q *awaitRequest) IsValid() bool {
+	return q.keySet.IsValid() && (len(q.Old) == 0 || len(q.Old) == len(q.Keys))
 }
 
 // renewRequest extends the leases of a load, or restores them on a new leader. The leader responds after

@@ -39,6 +39,7 @@ func TestRequestsAreBounded(t *testing.T) {
 		"a long update key":   rejects(t, methodAcquireUpdate, acquireUpdateRequest{updateKey: long}),
 		"a long release key":  rejects(t, methodReleaseUpdate, releaseUpdateRequest{updateKey: long}),
 		"too few versions":    rejects(t, methodBatch, batchRequest{Acquires: oneVersion}),
+		"too many versions":   rejects(t, methodAwaitLoad, awaitRequest{keySet: k, Old: versions{1, 1}}),
 		"too many outcomes":   rejects(t, methodBatch, batchRequest{Releases: []release{{k, []bool{true, true}}}}),
 		"too many total keys": rejects(t, methodBatch, batchRequest{Lookups: []keySet{full, k}}),
 	} {

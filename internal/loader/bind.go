@@ -9,6 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	entries "github.com/inelpandzic/imdgo/internal/store"
 )
 
 // This file implements the loader's interfaces with the packages kv, node and lease.
@@ -49,6 +50,12 @@ type kvTable struct{ *kv.Map }
 func (t kvTable) IsDue(e group.Entry) bool        { return t.Refresh.IsDue(e) }
 func (t kvTable) Age(e group.Entry) time.Duration { return t.Refresh.Age(e) }
 func (t kvTable) Observe()                        { t.Shared.Observe() }
+
+func (t kvTable) StoredAt(e group.Entry) int64 { return t.Store.BirthTime(entries.Birth(e.Birth)) }
+
+func (t kvTable) InDoubt(s shard, key string, stored int64) bool {
+	return t.Map.InDoubt(s.(kvShard).Shard, key, stored)
+}
 
 func (t kvTable) Route(ctx context.Context, deadline time.Time, keys []kv.Key) ([]hit, error) {
 	shards, err := t.Map.Route(ctx, deadline)

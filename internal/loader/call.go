@@ -31,7 +31,7 @@ const (
 
 // A call is an attempt to get the value of one key. From starting until its function returns, it is called a load.
 type call struct {
-	hit             // the key, its shard, and any entry to replace (due, superseded or unreadable)
+	hit             // the key, its shard, and any entry to replace (due, in doubt or unreadable)
 	fetch           *fetch
 	keyState        *keyState
 	owner           *waiter // whose function the call runs; nil for a refresh
@@ -42,6 +42,7 @@ type call struct {
 	baseVersion     atomic.Uint64 // the load reflects all changes up to this version
 	tagsVersion     uint64        // the load reflects all tag invalidations up to this version; set before it starts
 	tracking        fsm.Tracking
+	isReload        bool   // the key has a value, but that is in doubt
 	loaded          result // what the load function returned
 
 	// Guarded by Group.mu.
@@ -49,6 +50,7 @@ type call struct {
 	numWaiters int
 	superseded bool        // this node has written or invalidated the key, or a later load has returned
 	discarded  bool        // a later load takes precedence, so this one's value must not be stored
+	coolsDown  bool        // it is a reload that has failed, and its key is not reloaded for refreshCooldown
 	sequence   uint64      // Group.sequence when the call last started to read the data source or the cache
 	start      node.Moment // when the load started; zero if it has not
 	result     result
@@ -60,11 +62,28 @@ type result struct {
 	kv.Value
 	original any // what the load function returned, in case Bytes cannot be decoded
 	err      error
+	failed   bool // err is from the load function, and not ErrNotFound
 	panic    *panics.Error
+
+	precedesGap bool // it is, or was built from, a value that may have missed a lost invalidation
 }
 
 // inSameCluster reports whether versions from the start of the call can be compared with current ones.
 func (c *call) inSameCluster() bool { return c.cluster == 0 || c.cluster == c.shard.DataID() }
+
+// oldVersions returns the versions of the entries that calls are known to replace, or nil if there are none.
+func oldVersions(calls []*call) (old []uint64) {
+	for i, c := range calls {
+		if !c.isReload && !c.fetch.isRefresh {
+			continue
+		}
+		if old == nil {
+			old = make([]uint64, len(calls))
+		}
+		old[i] = c.Version
+	}
+	return old
+}
 
 // The functions in the rest of this file require Group.mu.
 

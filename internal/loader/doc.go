@@ -40,6 +40,12 @@
 // A request that a load function makes is nested. It takes its times from the callers that wait for that function;
 // see timing.
 //
+// # Reloads
+//
+// A cached value that may have missed an invalidation counts as a miss; see doubt. Its call is a reload, which replaces
+// or removes the entry, or else revalidates or supersedes it on this node. In a map with RefreshAfter, the waiter keeps
+// the old value as a fallback.
+//
 // # Values that stay on this node
 //
 // During an outage, when the node has no leader or waits for a snapshot, a call neither requests a lease nor writes to

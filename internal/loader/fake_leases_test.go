@@ -37,14 +37,14 @@ func (s *fakeShard) leaseOf(key string) leaseState {
 type fakeLeases struct{ *fakeShard }
 
 func (l fakeLeases) Acquire(ctx context.Context, deadline time.Time, keys []string, old []uint64,
-	_ time.Duration) (lease.Response, error) {
+	maxBackoff time.Duration) (lease.Response, error) {
 	if !l.reachLeader(ctx, time.Until(deadline)) {
 		return lease.Response{}, errs.ErrTimeout
 	}
-	return read(l.fakeShard, func() lease.Response { return l.decide(keys, old, false) }), nil
+	return read(l.fakeShard, func() lease.Response { return l.decide(keys, old, maxBackoff != 0, false) }), nil
 }
 
-func (l fakeLeases) Await(ctx context.Context, timeout time.Duration, keys []string,
+func (l fakeLeases) Await(ctx context.Context, timeout time.Duration, keys []string, old []uint64,
 	hedgeAt time.Time) (r lease.Response, err error) {
 	if !l.reachLeader(ctx, timeout) {
 		return r, errs.ErrTimeout
@@ -55,7 +55,7 @@ func (l fakeLeases) Await(ctx context.Context, timeout time.Duration, keys []str
 		poll = min(poll, time.Until(hedgeAt))
 	}
 	decided := l.await(ctx, poll, func() bool {
-		r = l.decide(keys, nil, hedge)
+		r = l.decide(keys, old, false, hedge)
 		return slices.ContainsFunc(r.Statuses, func(s lease.Status) bool { return s != lease.Busy })
 	})
 	if !decided {
@@ -64,8 +64,8 @@ func (l fakeLeases) Await(ctx context.Context, timeout time.Duration, keys []str
 	return r, nil
 }
 
-// decide returns the leader's response. For a refresh, old holds the versions to replace. The caller holds mu.
-func (l fakeLeases) decide(keys []string, old []uint64, hedge bool) (r lease.Response) {
+// decide returns the leader's response. old holds the versions to replace. The caller holds mu.
+func (l fakeLeases) decide(keys []string, old []uint64, isRefresh, hedge bool) (r lease.Response) {
 	if old == nil {
 		old = make([]uint64, len(keys))
 	}
@@ -82,7 +82,7 @@ func (l fakeLeases) decide(keys []string, old []uint64, hedge bool) (r lease.Res
 		r.Foreign = append(r.Foreign, foreign)
 		status := lease.Busy
 		switch {
-		case e.Version != old[i]:
+		case e.Version != old[i] && (isRefresh || e.Found()):
 			status = lease.Found
 		case state.absent:
 			status = lease.Absent

@@ -17,6 +17,7 @@ import (
 
 const (
 	cacheTimeout = 8 * time.Second
+	bound        = time.Minute // after which a value that may have missed an invalidation is reloaded
 
 	// The schema versions of the release under test, and of another one.
 	ownSchema, otherSchema = 1, 2
@@ -32,6 +33,7 @@ type fakeNode struct {
 	closing context.Context
 	cancel  context.CancelFunc
 	failure atomic.Pointer[error]
+	isFull  atomic.Bool // there is no memory for node-local values
 }
 
 func newFakeNode() *fakeNode {
@@ -73,11 +75,18 @@ func (n *fakeNode) CheckUsable(ctx context.Context) error {
 func (n *fakeNode) Now() node.Moment                  { return node.Moment{At: time.Now()} }
 func (n *fakeNode) Since(m node.Moment) time.Duration { return time.Since(m.At) }
 func (n *fakeNode) Remaining(int64) time.Duration     { return 0 }
+func (n *fakeNode) Time() (int64, bool)               { return time.Now().UnixNano(), true }
 
-func (n *fakeNode) MaxLocalBytes() int64 { return 1 << 20 }
-func (n *fakeNode) MemoryBudget() int64  { return 64 << 20 }
-func (n *fakeNode) Reserve(int64)        {}
-func (n *fakeNode) OnShrink(func())      {}
+func (n *fakeNode) MaxLocalBytes() int64 {
+	if n.isFull.Load() {
+		return 0
+	}
+	return 1 << 20
+}
+
+func (n *fakeNode) MemoryBudget() int64 { return 64 << 20 }
+func (n *fakeNode) Reserve(int64)       {}
+func (n *fakeNode) OnShrink(func())     {}
 
 // A fakeMap implements [table] and [schema]. If it has two shards, the second holds the keys that start with "2/".
 type fakeMap struct {
@@ -106,7 +115,7 @@ func (m *fakeMap) Probe(ctx context.Context, deadline time.Time, hits []hit) (re
 	for i, h := range hits {
 		s := m.shardOf(h.Key)
 		readsReplica := m.isEventual() && s.Outage() != 0 && s.Period().HasReplica
-		if m.isLocal() || readsReplica || s.reachLeader(ctx, time.Until(deadline)) {
+		if (m.isLocal() && m.isCurrent(s)) || readsReplica || s.reachLeader(ctx, time.Until(deadline)) {
 			hits[i].Entry = s.lookUp(h.Key)
 		} else if s.Outage() == 0 {
 			responded = false
@@ -115,9 +124,27 @@ func (m *fakeMap) Probe(ctx context.Context, deadline time.Time, hits []hit) (re
 	return responded
 }
 
-func (m *fakeMap) FindForeign(key string) (group.Entry, bool) {
-	e := m.shardOf(key).lookUp(key)
-	return e, e.Found() && m.IsForeign(e.Format)
+func (m *fakeMap) FindLocal(key string) (group.Entry, bool) {
+	s := m.shardOf(key)
+	if !m.isCurrent(s) {
+		return group.Entry{}, false
+	}
+	return s.Peek(key)
+}
+
+// isCurrent reports whether the replica has the map's consistency. A read lease ends with the start of an outage.
+func (m *fakeMap) isCurrent(s *fakeShard) bool { return !m.guarantee.Bounded || s.Outage() == 0 }
+
+func (m *fakeMap) StoredAt(e group.Entry) int64 { return int64(e.Birth) }
+
+// InDoubt does not spread the reloads.
+func (m *fakeMap) InDoubt(_ shard, key string, stored int64) bool {
+	s := m.shardOf(key)
+	covered := read(s, func() int64 { return s.checkInsEnd })
+	if s.PrecedesGap(stored) {
+		covered = read(s, func() int64 { return s.gapEnd })
+	}
+	return covered != 0 && time.Since(time.Unix(0, max(stored, covered))) >= max(bound, m.guarantee.Staleness)
 }
 
 func (m *fakeMap) IsDue(e group.Entry) bool {

@@ -14,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	entries "github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -28,6 +29,14 @@ type fakeShard struct {
 	log     []change // the version of a change is its index
 	applied uint64   // the replica's version
 	leases  map[string]*leaseState
+
+	gapEnd, checkInsEnd int64 // 0 if there is no gap, or if all processes keep checking in
+	validations         map[entryID]entries.Validation
+}
+
+type entryID struct {
+	key               string
+	version, installs uint64
 }
 
 // faults are the conditions under which a shard runs. The zero value is a healthy shard.
@@ -55,7 +64,8 @@ type change struct {
 
 func newFakeShard(replicated bool) *fakeShard {
 	// The loader takes version 0 for unknown, so the group starts at 1.
-	return &fakeShard{replicated: replicated, log: make([]change, 2), applied: 1, leases: map[string]*leaseState{}}
+	return &fakeShard{replicated: replicated, log: make([]change, 2), applied: 1, leases: map[string]*leaseState{},
+		validations: map[entryID]entries.Validation{}}
 }
 
 // update calls f with mu held, and wakes the requests that wait for a change.
@@ -98,7 +108,13 @@ func (s *fakeShard) reachLeader(ctx context.Context, timeout time.Duration) bool
 }
 
 func (s *fakeShard) inject(f faults) { s.play(func() { s.faults = f }) }
-func (s *fakeShard) heal()           { s.inject(faults{}) }
+
+func (s *fakeShard) heal() {
+	s.play(func() {
+		s.faults = faults{}
+		s.checkInsEnd = 0
+	})
+}
 
 func (s *fakeShard) set(key, value string) { s.setWithSchema(key, value, ownSchema) }
 
@@ -113,6 +129,20 @@ func (s *fakeShard) remove(key string) {
 
 func (s *fakeShard) invalidateTag(tag string) {
 	s.play(func() { s.append(change{invalidates: tagsOf(tag)}) })
+}
+
+// recordGap plays a crash. Unlike a real gap, it does not count as a change of the keys.
+func (s *fakeShard) recordGap() {
+	s.play(func() { s.gapEnd = time.Now().UnixNano() })
+	sleep(1)
+}
+
+// loseLeader starts an outage, during which no check-in arrives.
+func (s *fakeShard) loseLeader() {
+	s.play(func() {
+		s.outage = 1
+		s.checkInsEnd = time.Now().UnixNano()
+	})
 }
 
 // The methods from here to Version require mu.
@@ -188,6 +218,27 @@ func (s *fakeShard) History() kv.History {
 		return s
 	}
 	return read(s, func() *fakeShard { return &fakeShard{replicated: true, log: s.log, applied: s.applied} })
+}
+
+func (s *fakeShard) PrecedesGap(stored int64) bool {
+	return read(s, func() bool { return stored <= s.gapEnd })
+}
+
+func (s *fakeShard) Peek(key string) (group.Entry, bool) {
+	e := s.lookUp(key)
+	return e, e.Found() && s.Period().HasReplica
+}
+
+func (s *fakeShard) Validation(e group.Entry) entries.Validation {
+	return read(s, func() entries.Validation { return s.validations[entryID{e.Key, e.Version, s.installs}] })
+}
+
+func (s *fakeShard) SetValidation(e group.Entry, v entries.Validation) {
+	s.update(func() {
+		if !s.noReplica {
+			s.validations[entryID{e.Key, e.Version, s.installs}] = v
+		}
+	})
 }
 
 func (s *fakeShard) NewLeases(time.Duration) leases { return fakeLeases{s} }

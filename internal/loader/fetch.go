@@ -10,7 +10,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/guard"
-	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -52,6 +51,8 @@ type fetch struct {
 	loadStart     time.Time             // when the load function was called; zero unless it is running
 	returned      chan struct{}         // closed when the function returns; nil unless the load has been replaced
 	detachedTimer *time.Timer           // cancels a load that has no waiters
+	runsUntil     time.Time             // the timer waits until then, if that is later than the cache's timeout
+	precedesGap   bool                  // the function has received a result that does
 	responseDue   time.Time             // when the cluster should respond to the current request
 	hedgeAt       time.Time             // when the current poll ends in order to request a hedge
 	interrupt     context.CancelFunc    // cancels the current poll; nil before the first
@@ -246,14 +247,10 @@ func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, er
 	if err := b.shard.Err(); err != nil {
 		return lease.Response{}, err
 	}
-	var old []uint64
 	for _, c := range b.calls {
 		var since uint64
 		c.tracking, since = b.shard.Track(c.Key)
 		c.advance(since)
-		if f.isRefresh {
-			old = append(old, c.Version)
-		}
 	}
 	if b.calls[0].outage != 0 {
 		return lease.Response{}, errs.ErrNoLeader
@@ -269,7 +266,11 @@ func (f *fetch) requestLeases(ctx context.Context, b *batch) (lease.Response, er
 	if f.timeout == 0 || !b.shard.AwaitRemovals(ctx, deadline, keys) {
 		return lease.Response{}, errs.ErrTimeout
 	}
-	return b.lease.Acquire(ctx, deadline, keys, old, f.refreshAfter)
+	var maxBackoff time.Duration
+	if f.isRefresh {
+		maxBackoff = f.refreshAfter
+	}
+	return b.lease.Acquire(ctx, deadline, keys, oldVersions(b.calls), maxBackoff)
 }
 
 // dispatch applies the leader's response to a batch. It leaves the calls that keep waiting in the
@@ -299,15 +300,14 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 			b.calls = append(b.calls, c)
 		case status == lease.Found:
 			found = append(found, c)
-		case status == lease.Absent && f.source.isMany() && f.isEventual():
-			// Share another node's "not found" result only under Eventual consistency, because a deposed
-			// leader may report it although the key has since been invalidated.
-			f.group.finish(calls[i:i+1], &result{})
-		default:
-			if !f.isRefresh { // the leader knows better than the lookup which entry to replace or shadow
-				c.Version = foreign.Version
-				c.Format = foreign.Format
-			}
+		case status == lease.Absent && f.sharesAbsence(c):
+			f.group.finish(calls[i:i+1], &result{precedesGap: f.otherLoadPrecedesGap(c)})
+		case f.isRefresh, c.isReload && foreign.Version == 0:
+			load = append(load, c)
+		default: // the leader knows better than the lookup which entry to replace or shadow
+			c.Version = foreign.Version
+			c.Format = foreign.Format
+			c.isReload = false
 			load = append(load, c)
 		}
 	}
@@ -319,8 +319,20 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 	return append(load, found...)
 }
 
-// finishFromCache finishes the calls whose keys have a new, readable entry, and returns the others. If
-// beforeLoad is set, it records an unreadable or superseded entry as the one to replace or shadow.
+// sharesAbsence reports whether c may take another node's "not found" result. That needs Eventual consistency, because
+// a deposed leader may report it although the key has since been invalidated.
+func (f *fetch) sharesAbsence(c *call) bool {
+	mustReload := f.isNested() && f.otherLoadPrecedesGap(c)
+	return f.source.isMany() && f.isEventual() && !mustReload
+}
+
+// otherLoadPrecedesGap reports whether the load on another node that c has waited for may precede a gap.
+func (f *fetch) otherLoadPrecedesGap(c *call) bool {
+	return f.loadPrecedesGap(c.shard, time.Since(f.owner.arrival)+f.group.timeout)
+}
+
+// finishFromCache finishes the calls whose keys have a new, usable entry, and returns the others. If beforeLoad is set,
+// it records any other entry as the one to replace or shadow.
 func (f *fetch) finishFromCache(calls []*call, timeout time.Duration, beforeLoad bool) (left []*call) {
 	hits := make([]hit, len(calls))
 	for i, c := range calls {
@@ -331,30 +343,35 @@ func (f *fetch) finishFromCache(calls []*call, timeout time.Duration, beforeLoad
 		f.group.startLookup(calls)
 	}
 	f.table.Probe(f.group.store.Closing(), time.Now().Add(timeout), hits)
-	for i, h := range hits {
-		if beforeLoad && f.isSuperseded(h.Entry) {
-			calls[i].Entry = h.Entry
-		} else if h.Found() && (beforeLoad || h.Version != calls[i].Version) {
-			data, err := f.schema.Adapt(h.Format, h.Bytes)
-			if err == nil {
-				err = f.plan.Validate(data)
-			}
-			if err == nil {
-				f.group.finish(calls[i:i+1], &result{found: true, Value: kv.Value{Bytes: data, Tags: h.Tags}})
-				continue
-			}
-			// Skip a schema mismatch that the initial lookup has already counted.
-			if h.Version != calls[i].Version || !f.schema.IsForeign(h.Format) {
-				f.schema.WarnUnreadable(err)
-			}
-			if beforeLoad {
-				calls[i].Entry = h.Entry
-			}
+	for i, c := range calls {
+		h := &hits[i]
+		f.findRevalidated(h)
+		if !h.Found() || (!beforeLoad && h.Version == c.Version) {
+			left = append(left, c)
+			continue
 		}
-		left = append(left, calls[i])
+		d := f.doubtOf(h)
+		isReload := !d.permits(f.isNested())
+		res, err := f.resultOf(h, d)
+		if err == nil && !isReload {
+			f.group.finish(calls[i:i+1], res)
+			continue
+		}
+		isCounted := h.Version == c.Version && f.schema.IsForeign(h.Format) // by the initial lookup
+		if err != nil && !isCounted {
+			f.schema.WarnUnreadable(err)
+		}
+		if beforeLoad {
+			c.Entry = h.Entry
+			c.isReload = isReload
+		}
+		left = append(left, c)
 	}
 	return left
 }
+
+// isNested reports whether f loads for another load function.
+func (f *fetch) isNested() bool { return f.owner != nil && f.owner.outer != nil }
 
 // load calls the load function.
 func (f *fetch) load(batches []*batch) {
@@ -379,9 +396,10 @@ func (f *fetch) load(batches []*batch) {
 		return f.source.load(f.loadContext(), keys, f.table, f.opts)
 	})
 	f.counters.Loads.Add(start, err)
+	failed := err != nil && !guard.Is(err, errs.ErrNotFound)
 	if guard.Is(err, context.Canceled) && f.group.store.Closing().Err() != nil {
 		err = f.wrap(fmt.Errorf("%w: %w", errs.ErrClosed, guard.Error(err)))
-	} else if err != nil && f.isRefresh && !guard.Is(err, errs.ErrNotFound) {
+	} else if failed && (f.isRefresh || slices.ContainsFunc(calls, (*call).hasFallback)) {
 		f.refreshFailed(err)
 	}
 	for i, c := range calls {
@@ -389,6 +407,10 @@ func (f *fetch) load(batches []*batch) {
 			c.loaded = results[i]
 		}
 		c.loaded.err = err
+		c.loaded.failed = failed
+		if c.isReload {
+			f.counters.Reloads.Add(1)
+		}
 	}
 	f.group.finishLoad(f, calls)
 }

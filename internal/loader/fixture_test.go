@@ -204,7 +204,7 @@ func (f *fixture) getOrLoadInto(ctx context.Context, results map[string]result, 
 	for _, key := range keys {
 		s := f.m.shardOf(key)
 		h := hit{s, s.lookUp(key)}
-		if f.isLocal() && !f.isSuperseded(h.Entry) && use(&h) {
+		if f.isLocal() && f.m.isCurrent(s) && f.isUsable(ctx, &h) && use(&h) {
 			hits = append(hits, h)
 		} else {
 			missing = append(missing, kv.Key{Encoded: key})

@@ -34,6 +34,7 @@ type Group struct {
 	backgroundBytes atomic.Int64 // memory held by the writes that are still running after maxStoreWait
 
 	replicatedStores, partitionedStores window
+	revalidations                       revalidationClock
 
 	sequence atomic.Uint64 // a logical clock that orders requests and loads; it advances under mu
 
@@ -47,6 +48,7 @@ type Group struct {
 func newGroup(env environment) *Group {
 	g := &Group{environment: env, keys: make(map[local.Key]*keyState), loading: make(map[*fetch]struct{}),
 		numRefreshes: make(map[string]int)}
+	g.revalidations.origin = g.host.Now()
 	panics.AfterDone(g.store.Fail, g.store.Closing(), func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
@@ -149,6 +151,7 @@ func (g *Group) startLoad(f *fetch, batches []*batch) (dropped []*batch, ok bool
 		f.owner.allowance.total.spend(f.responseDue)
 	}
 	f.loadStart = now.At
+	f.precedesGap = false
 	g.loading[f] = struct{}{}
 	f.setOwnerLoading(true)
 	f.wakeCallers()
@@ -172,7 +175,13 @@ func (g *Group) finishLoad(f *fetch, calls []*call) {
 	if len(f.callers) == 0 && !f.isRefresh {
 		f.cancel() // no caller needs the remaining keys
 	}
+	var failed []*call
 	for _, c := range calls {
+		c.loaded.precedesGap = f.precedesGap
+		if c.state < storing && c.loaded.failed && c.hasFallback() {
+			c.coolsDown = true
+			failed = append(failed, c)
+		}
 		if c.state < storing {
 			c.state = storing
 			c.result = c.loaded
@@ -188,6 +197,7 @@ func (g *Group) finishLoad(f *fetch, calls []*call) {
 			c.loaded = result{err: errDropped}
 		}
 	}
+	f.removeAfterCooldown(failed)
 }
 
 // isAwaited reports whether a failure of calls would certainly reach a caller.
@@ -222,7 +232,7 @@ func (g *Group) finishLocked(calls []*call, r *result) {
 		}
 		c.state = done
 		close(c.done)
-		if !c.fetch.isRefresh { // the call of a refresh stays registered until refreshCooldown has elapsed
+		if !c.fetch.isRefresh && !c.coolsDown { // those are left to removeAfterCooldown
 			g.remove(c)
 		}
 	}
@@ -396,7 +406,8 @@ func (g *Group) abandon(f *fetch) {
 		f.cancelLoad()
 	default:
 		g.numDetached++
-		f.detachedTimer = panics.AfterFunc(g.store.Fail, g.timeout-time.Since(f.loadStart), func() {
+		end := later(f.loadStart.Add(g.timeout), f.runsUntil)
+		f.detachedTimer = panics.AfterFunc(g.store.Fail, time.Until(end), func() {
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			g.reattach(f)

@@ -11,6 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	entries "github.com/inelpandzic/imdgo/internal/store"
 )
 
 // This file declares what the loader needs from the layers below it. bind.go connects these interfaces to the packages
@@ -37,6 +38,8 @@ type host interface {
 	Since(node.Moment) time.Duration
 	// Remaining returns the time until an expiry, which is in cluster time.
 	Remaining(expiry int64) time.Duration
+	// Time returns the cluster time, or false if it is unknown.
+	Time() (int64, bool)
 	// Failure returns nil unless the node has failed.
 	Failure() error
 }
@@ -60,8 +63,12 @@ type table interface {
 	Route(ctx context.Context, deadline time.Time, keys []kv.Key) ([]hit, error)
 	// Probe fills in the entries that it finds. It reports false if other nodes have not responded by the deadline.
 	Probe(ctx context.Context, deadline time.Time, hits []hit) (responded bool)
-	// FindForeign returns the key's entry in the local replica if it is foreign.
-	FindForeign(key string) (group.Entry, bool)
+	// FindLocal returns the key's entry in the replica of a replicated map, if that has the map's consistency.
+	FindLocal(key string) (group.Entry, bool)
+	// StoredAt returns the cluster time at which an entry was stored.
+	StoredAt(group.Entry) int64
+	// InDoubt reports whether a value that was stored at the given cluster time must be reloaded.
+	InDoubt(s shard, key string, stored int64) bool
 	// IsDue reports whether an entry is due for a refresh.
 	IsDue(group.Entry) bool
 	// Age returns the time since an entry was written.
@@ -101,6 +108,16 @@ type shard interface {
 	// DataID returns a number that changes when no running load may store its value, or 0 if it is unknown.
 	DataID() uint64
 
+	// PrecedesGap reports whether a value that was stored at the given cluster time may have missed an invalidation
+	// that is lost.
+	PrecedesGap(stored int64) bool
+
+	// Peek returns the key's entry in this node's replica, however stale that is, unless its invalidation is pending.
+	Peek(key string) (group.Entry, bool)
+	// Validation and SetValidation access the validation of this node's copy of an entry, if it has one.
+	Validation(group.Entry) entries.Validation
+	SetValidation(group.Entry, entries.Validation)
+
 	// NewLeases returns the leases for one call of a load function; see [lease.Client.Load].
 	NewLeases(maxAge time.Duration) leases
 	// CatchUp waits until reads on this node see the log up to index. It returns false on timeout.
@@ -132,11 +149,13 @@ type shard interface {
 
 // leases are the leases for one call of a load function; see [lease.Load].
 type leases interface {
-	// Acquire requests leases on keys. For a refresh, old holds the versions of the entries to replace.
+	// Acquire requests leases on keys. old holds the versions of the entries to replace, or is nil. maxBackoff is 0
+	// except for a refresh.
 	Acquire(ctx context.Context, deadline time.Time, keys []string, old []uint64,
 		maxBackoff time.Duration) (lease.Response, error)
 	// Await waits for a while until one of the busy keys has another status. From hedgeAt on, it requests a hedge.
-	Await(ctx context.Context, timeout time.Duration, keys []string, hedgeAt time.Time) (lease.Response, error)
+	Await(ctx context.Context, timeout time.Duration, keys []string, old []uint64,
+		hedgeAt time.Time) (lease.Response, error)
 	// Hold renews the leases on keys until they are released or ctx is done.
 	Hold(ctx context.Context, keys []string, since uint64, onRenewal func(lease.Renewal)) hold
 	// Release releases the leases on keys. absent[i] reports that the data source has no value for keys[i].

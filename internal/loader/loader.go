@@ -111,9 +111,9 @@ type request struct {
 	retryHash uint64 // of the keys for which another caller's load has failed; 0 if there are none
 }
 
-// getOrLoad looks up keys, and calls onHit with each result. It loads the keys for which onHit returns
-// false, and calls onLoaded with their values. If isLocal is true, the caller has already looked
-// up the keys and missed, so onHit is not called.
+// getOrLoad looks up keys, and calls onHit with each usable entry. It loads the other keys, and those for which
+// onHit returns false, and calls onLoaded with their values. If isLocal is true, the caller has already looked up the
+// keys and missed.
 func (l *loader) getOrLoad(callerCtx context.Context, keys []kv.Key, src source, opts kv.WriteOptions,
 	onHit func(ctx context.Context, i int, h *hit) bool, onLoaded func(i int, r result)) error {
 	if src.isNil() {
@@ -156,16 +156,11 @@ func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *hit) b
 		}
 	}
 	var waiters []*waiter
-	for i, h := range hits {
-		if r.isLocal() {
-			if e, ok := r.table.FindForeign(h.Key); ok {
-				h.Entry = e
-			}
-		} else if !r.isSuperseded(h.Entry) && onHit(r.ctx, i, &hits[i]) {
-			continue
+	for i := range hits {
+		if w := r.useEntry(i, &hits[i], onHit); w != nil {
+			hits[i] = hit{} // the key will be loaded, so exclude it from the refresh below
+			waiters = append(waiters, w)
 		}
-		hits[i] = hit{} // the key will be loaded, so exclude it from the refresh below
-		waiters = append(waiters, &waiter{hit: h, index: i, request: r})
 	}
 	if len(waiters) > 0 {
 		r.allowance.spend(start)
@@ -183,6 +178,31 @@ func (r *request) lookUp(keys []kv.Key, onHit func(context.Context, int, *hit) b
 	return missing, errors.Join(err, kv.CheckCount(len(missing)))
 }
 
+// useEntry passes the entry of the key at index i to onHit, if r may have it. If that yields no value, it returns a
+// waiter for the key.
+func (r *request) useEntry(i int, h *hit, onHit func(context.Context, int, *hit) bool) *waiter {
+	if r.isLocal() {
+		if e, ok := r.table.FindLocal(h.Key); ok {
+			h.Entry = e
+		}
+	}
+	r.findRevalidated(h)
+	d := r.doubtOf(h)
+	isReload := !d.permits(r.outer != nil)
+	isCounted := r.isLocal() && !r.isReadable(h) // the caller's lookup has counted a foreign entry
+	if !isReload && !isCounted {
+		isHit := onHit(r.ctx, i, h)
+		if isHit {
+			return nil
+		}
+	}
+	w := &waiter{hit: *h, index: i, request: r, isReload: isReload}
+	if isReload && r.refreshAfter != 0 && !d.isSuperseded {
+		w.fallback, _ = r.resultOf(h, d) // an entry that does not decode is no fallback
+	}
+	return w
+}
+
 // await waits for the outcomes of the waiters, and calls onLoaded with their values. It returns new waiters for the
 // values that turn out not to apply to this request.
 func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []*waiter, err error) {
@@ -196,6 +216,11 @@ func (r *request) await(waiters []*waiter, onLoaded func(int, result)) (retry []
 	var tagged []*waiter
 	for _, w := range waiters {
 		res := &w.result
+		r.noteResult(res)
+		if w.call == nil {
+			onLoaded(w.index, *res)
+			continue
+		}
 		isOwn := w.call.owner == w
 		needsCopy := !isOwn && (r.copyOnRead || w.call.fetch.copyOnRead)
 		if needsCopy {

@@ -11,26 +11,35 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	entries "github.com/inelpandzic/imdgo/internal/store"
 )
 
 // This file keeps and finds node-local values. One rule decides whether such a value is valid, whatever the reason for
 // keeping it: the node must show, at each use, that neither its key nor its tags have changed since its load started.
 // The cache accounts for this node's own writes, and findLocal for those of the cluster.
 
-// keep adds the values of calls that the cluster has not taken to the node-local cache, if this node would see their
-// keys change.
+// keep deals with the values of calls that the cluster has not taken. Each revalidates its entry if that is equal, and
+// otherwise enters the node-local cache, if this node would see its key change.
 func (f *fetch) keep(calls []*call) {
 	for _, c := range calls {
-		seesChanges := c.period.HasReplica || c.period.Outage != 0
-		if !seesChanges || c.period != c.shard.Period() || f.maxStaleness() == 0 {
+		isRevalidated := f.revalidate(c)
+		if isRevalidated {
 			continue
 		}
-		v := f.newLocalValue(c, local.MaxTTL)
-		added := f.addLocal(c, v)
-		if added && (c.Found() || c.period.Outage != 0) { // in an outage, the lookup may have missed an entry
+		added := false
+		if f.canKeep(c) {
+			added = f.addLocal(c, f.newLocalValue(c, local.MaxTTL))
+		}
+		mayHaveEntry := c.Found() || c.period.Outage != 0 // in an outage, the lookup may have missed it
+		if c.isReload || (added && mayHaveEntry) {
 			f.supersede(c)
 		}
 	}
+}
+
+func (f *fetch) canKeep(c *call) bool {
+	seesChanges := c.period.HasReplica || c.period.Outage != 0
+	return seesChanges && c.period == c.shard.Period() && f.maxStaleness() != 0
 }
 
 // keepShadows adds values that stand in for the entries of another release to the node-local cache.
@@ -70,8 +79,10 @@ func (f *fetch) addLocal(c *call, v *local.Value) bool {
 // dropLocal removes the node-local value of a call's key.
 func (f *fetch) dropLocal(c *call) { f.group.local.Remove(f.key(c.Key)) }
 
-// supersede records that the result of c is newer than the key's entry.
+// supersede records that the result of c is newer than the key's entry. The record in the entry is lost with a
+// snapshot, and needs a replica. So a map with RefreshAfter, whose old values return for longer, keeps a second one.
 func (f *fetch) supersede(c *call) {
+	c.shard.SetValidation(c.Entry, entries.Superseded)
 	if f.refreshAfter != 0 {
 		f.group.local.Superseded.Add(f.key(c.Key), c.start)
 	}
@@ -79,13 +90,13 @@ func (f *fetch) supersede(c *call) {
 
 // isSuperseded reports whether e is due for a refresh, and older than a value that this node has kept for its key.
 // GetOrLoad treats such an entry as missing, even after that value is gone.
-func (l *loader) isSuperseded(e group.Entry) bool {
+func (l *loader) isSuperseded(e group.Entry, sinceRevalidation time.Duration) bool {
 	superseded := &l.group.local.Superseded
 	if l.refreshAfter == 0 || superseded.IsEmpty() || !l.table.IsDue(e) { // most hits must take no lock
 		return false
 	}
 	start, ok := superseded.Latest(l.key(e.Key))
-	return ok && l.table.Age(e) > l.group.host.Since(start)
+	return ok && min(l.table.Age(e), sinceRevalidation) > l.group.host.Since(start)
 }
 
 // A candidate is a node-local value whose key and tags have yet to be checked.
@@ -200,7 +211,7 @@ func (r *request) lookUpLocally(waiters []*waiter, onLoaded func(int, result)) [
 	seen := make(map[string]bool)
 	var due []hit
 	for i, w := range waiters {
-		v := values[i]
+		v := r.usableLocal(w, values[i])
 		r.counters.CountRead(v != nil)
 		switch {
 		case v != nil:
@@ -216,6 +227,22 @@ func (r *request) lookUpLocally(waiters []*waiter, onLoaded func(int, result)) [
 	}
 	r.startRefresh(r.source, r.opts, due)
 	return missing
+}
+
+// usableLocal returns v, the valid node-local value of w's key, unless it is nil or must be reloaded.
+func (r *request) usableLocal(w *waiter, v *local.Value) *local.Value {
+	if v == nil {
+		return nil
+	}
+	d := r.doubtOfLocal(&w.hit, v)
+	if d.permits(r.outer != nil) {
+		return v
+	}
+	w.isReload = true
+	if r.refreshAfter != 0 {
+		w.fallback = localResult(v, d)
+	}
+	return nil
 }
 
 // isLocalValueDue reports whether v is due for a refresh. Like an entry, it is after nine tenths of its TTL at the
@@ -236,8 +263,12 @@ func (f *fetch) finishFromLocal(calls []*call) (left []*call) {
 	for i, v := range f.findLocal(f.ctx, f.timeout, hitsOf(calls)) {
 		if v == nil {
 			left = append(left, calls[i])
+			continue
+		}
+		if d := f.doubtOfLocal(&calls[i].hit, v); d.permits(f.isNested()) {
+			f.group.finish(calls[i:i+1], localResult(v, d))
 		} else {
-			f.group.finish(calls[i:i+1], &result{found: true, Value: kv.Value{Bytes: v.Bytes, Tags: v.Tags}})
+			left = append(left, calls[i])
 		}
 	}
 	return left

@@ -23,7 +23,7 @@ func (f *fetch) poll(ctx context.Context) {
 	defer interrupt()
 	hedgeAt, isLong := f.startPoll(interrupt)
 	f.acquire(func(b *batch) (lease.Response, error) {
-		r, err := b.lease.Await(ctx, f.timeout, keysOf(b.calls), hedgeAt)
+		r, err := b.lease.Await(ctx, f.timeout, keysOf(b.calls), oldVersions(b.calls), hedgeAt)
 		if err != nil && ctx.Err() != nil {
 			return r, errInterrupted
 		}
@@ -56,8 +56,7 @@ func (f *fetch) startPoll(interrupt context.CancelFunc) (hedgeAt time.Time, isLo
 	return f.hedgeAt, f.responseDue.After(now)
 }
 
-// hedgeTime returns the earliest time to hedge among the callers that have no load on this node. The caller holds
-// Group.mu.
+// hedgeTime returns the earliest time to hedge among the callers that need one. The caller holds Group.mu.
 func (f *fetch) hedgeTime() time.Time {
 	at := never
 	if !f.canLoad() {
@@ -67,7 +66,7 @@ func (f *fetch) hedgeTime() time.Time {
 	for _, c := range callsIn(f.waiting) {
 		for _, w := range c.keyState.waiters {
 			r := w.request
-			if !seen[r] && !w.hasLoad() && slices.Contains(w.calls, c) {
+			if !seen[r] && w.needsHedge() && slices.Contains(w.calls, c) {
 				seen[r] = true
 				r.inherit()
 				at = earlier(at, r.hedgeAt)

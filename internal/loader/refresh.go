@@ -19,11 +19,11 @@ const (
 	refreshTimeout = time.Second
 	// refreshCooldown is the minimum interval between a node's refreshes of one key. Without it, every read
 	// of an entry that is due for a refresh would send a lease request. Backoff after failed refreshes is
-	// separate, and is enforced by the leader.
+	// separate, and is enforced by the leader. The interval also follows a failed reload in such a map.
 	refreshCooldown = time.Second
 )
 
-// refresh starts reloading the entries that are older than RefreshAfter allows (see [table.IsDue]) and
+// refresh starts reloading the entries that are older than RefreshAfter allows (see isDue) and
 // have no call in flight. It does not wait.
 func (l *loader) refresh(src source, opts kv.WriteOptions, hits []hit) {
 	if l.refreshAfter == 0 {
@@ -31,12 +31,25 @@ func (l *loader) refresh(src source, opts kv.WriteOptions, hits []hit) {
 	}
 	defer panics.Catch(l.group.store.Fail)
 	var due []hit
-	for _, h := range hits {
-		if l.table.IsDue(h.Entry) {
-			due = append(due, h)
+	for i := range hits {
+		if l.isDue(&hits[i]) {
+			due = append(due, hits[i])
 		}
 	}
 	l.startRefresh(src, opts, due)
+}
+
+// isDue reports whether the entry of h should be refreshed. During an outage, a revalidation counts as a refresh. Once
+// the entry is in doubt, the next one waits for the reload, however short RefreshAfter is.
+func (l *loader) isDue(h *hit) bool {
+	if !l.table.IsDue(h.Entry) {
+		return false
+	}
+	age, isRevalidated := l.revalidationAge(h.Key, h.shard.Validation(h.Entry))
+	if !isRevalidated || h.shard.Outage() == 0 {
+		return true
+	}
+	return age >= l.refreshAfter && !l.table.InDoubt(h.shard, h.Key, l.table.StoredAt(h.Entry))
 }
 
 // startRefresh starts reloading those of the entries and node-local values in due that have no call in flight.
@@ -102,10 +115,18 @@ func (g *Group) finishRefresh(f *fetch) {
 			c.result = result{}
 		}
 	}
+	f.removeAfterCooldown(f.calls)
+}
+
+func (f *fetch) removeAfterCooldown(calls []*call) {
+	if len(calls) == 0 {
+		return
+	}
+	g := f.group
 	panics.AfterFunc(g.store.Fail, min(refreshCooldown, f.refreshAfter/2), func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		for _, c := range f.calls {
+		for _, c := range calls {
 			g.remove(c)
 		}
 	})

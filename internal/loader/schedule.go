@@ -55,6 +55,7 @@ type outerKey struct{ group *Group }
 // callers, who wait for that function, directly or through other nested requests. They come and go, so its times
 // change.
 type timing struct {
+	arrival     time.Time
 	own         schedule // by the caller's deadline, or else by the cache's timeout
 	hasDeadline bool
 	outer       *fetch  // whose function made the request; nil unless it is nested
@@ -76,7 +77,7 @@ func (g *Group) newTiming(ctx, callerCtx context.Context, now time.Time) timing 
 		deadline = now.Add(g.timeout)
 	}
 	own := newSchedule(now, deadline)
-	t := timing{own: own, hasDeadline: hasDeadline, schedule: own, expiry: deadline}
+	t := timing{arrival: now, own: own, hasDeadline: hasDeadline, schedule: own, expiry: deadline}
 	if outer, ok := guard.Value(callerCtx, outerKey{g}).(*fetch); ok {
 		g.nest(&t, outer, now)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/panics"
+	entries "github.com/inelpandzic/imdgo/internal/store"
 )
 
 const (
@@ -41,24 +42,26 @@ func (f *fetch) store(_ int, b *batch) error {
 	mayWrite := outage == 0 && b.lease != nil
 	for i, c := range b.calls {
 		r := &c.loaded
-		absent[i] = !r.found && r.err == nil
+		absent[i] = !r.found && r.err == nil && !r.precedesGap
 		cacheable := f.checkCacheable(r)
 		isContested := b.hasShadows || f.schema.IsContested(c.Entry)
 		switch {
+		case r.precedesGap: // in the cache, it would pass for a value from after the gap
 		case cacheable && isContested && outage == 0:
 			shadows = append(shadows, c)
 		case cacheable:
 			values = append(values, c)
-		case isContested || !f.shouldDeleteOld(r): // whatever the key holds stays
-		case c.Found() && mayWrite:
+		case !f.shouldDeleteOld(c): // whatever the key holds stays
+		case isContested || !c.Found():
+			f.dropLocal(c)
+		case mayWrite:
+			c.shard.SetValidation(c.Entry, entries.Superseded) // the write may take long, or fail
 			f.dropLocal(c)
 			r.TTL = command.Remove
 			r.Tags = nil
 			removals = append(removals, c)
-		case c.Found():
-			f.supersede(c)
-			f.dropLocal(c)
 		default:
+			f.supersede(c)
 			f.dropLocal(c)
 		}
 	}
@@ -199,13 +202,14 @@ func (f *fetch) enterWindow(ctx context.Context, size int) (release func(), ok b
 	}, true
 }
 
-// shouldDeleteOld reports whether the key's old entry must be deleted, given that r cannot be stored. That
-// is the case if TTLFunc rejected the value, or if a refresh found no value or an unstorable one.
-func (f *fetch) shouldDeleteOld(r *result) bool {
+// shouldDeleteOld reports whether the key's old entry must be deleted, given that the result of c cannot be stored.
+// That is the case if TTLFunc rejected the value, or if a refresh or a reload found no value or an unstorable one.
+func (f *fetch) shouldDeleteOld(c *call) bool {
+	r := &c.loaded
 	if r.TTL == command.Remove {
 		return true
 	}
-	return f.isRefresh && (r.err == nil || guard.Is(r.err, errs.ErrNotFound))
+	return (f.isRefresh || c.isReload) && (r.err == nil || guard.Is(r.err, errs.ErrNotFound))
 }
 
 // storeUnchanged stores the values whose keys and tags have not changed since their load started. It

@@ -11,47 +11,56 @@ import (
 
 // Typed implements GetOrLoad for the caller's types. Like [kv.Typed], it only converts keys and values.
 type Typed[K value.Key, V any] struct {
-	Map    kv.Typed[K, V] // does not count misses; Load and LoadMany do
+	Map    kv.Typed[K, V] // see [kv.Typed.CanLoad]
 	loader *loader
 }
 
 // New returns the loader of a map. All maps of a node share the group.
 func New[K value.Key, V any](m *kv.Map, g *Group) Typed[K, V] {
 	t := Typed[K, V]{kv.NewTyped[K, V](m), bind(m, g)}
-	t.Map.CallerCountsMisses = true
+	t.Map.CanLoad = true
 	return t
 }
 
-// Load implements GetOrLoad. If [kv.Map.IsLocal] is true, the caller must already have looked up the key
-// and missed.
+// Load implements GetOrLoad. If [kv.Map.IsLocal] is true, the caller must already have tried [kv.Typed.Get].
 func (t *Typed[K, V]) Load(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts kv.WriteOptions) (v V, err error) {
-	err = t.getOrLoad(ctx, []K{key}, oneFunc[K, V](load), opts, func(_ K, got V) { v = got })
-	return v, err
+	var h hit
+	if load == nil || !t.getChecked(ctx, key, &v, &h) {
+		err = t.getOrLoad(ctx, []K{key}, oneFunc[K, V](load), opts, func(_ K, got V) { v = got })
+		return v, err
+	}
+	t.loader.refresh(oneFunc[K, V](load), opts, []hit{h})
+	return v, nil
 }
 
 // LoadOrRefresh implements GetOrLoad for a map with RefreshAfter. It may be called only if [kv.Map.IsLocal] is true.
 func (t *Typed[K, V]) LoadOrRefresh(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts kv.WriteOptions) (v V, err error) {
-	var due hit
-	if !t.get(key, &v, &due) {
+	if t.Map.MayBeDue(key) || !t.Map.Get(key, &v) {
 		return t.Load(ctx, key, load, opts)
-	}
-	if due.Found() {
-		t.loader.refresh(oneFunc[K, V](load), opts, []hit{due})
 	}
 	return v, nil
 }
 
-// get is [kv.Typed.Get], but misses a superseded entry. If the entry may be due for a refresh, it sets *due.
-func (t *Typed[K, V]) get(key K, v *V, due *hit) bool {
-	if t.loader.refreshAfter != 0 && t.Map.MayBeDue(key) {
-		*due = fromKV(t.Map.Peek(key))
-		if t.loader.isSuperseded(due.Entry) {
-			return false
-		}
+// get is the lookup of GetOrLoad in the replica of a map for which [kv.Map.IsLocal] is true. If the entry may be due
+// for a refresh, it sets *due.
+func (t *Typed[K, V]) get(ctx context.Context, key K, v *V, due *hit) bool {
+	mayBeDue := t.loader.refreshAfter != 0 && t.Map.MayBeDue(key)
+	return (!mayBeDue && t.Map.Get(key, v)) || t.getChecked(ctx, key, v, due)
+}
+
+// getChecked reads the entry under key into *v and *h, if this node holds it, and the caller may use it. It is the
+// exact form of the cheap tests in [kv.Typed.Get] and [kv.Typed.MayBeDue].
+func (t *Typed[K, V]) getChecked(ctx context.Context, key K, v *V, h *hit) bool {
+	found := t.Map.Peek(key)
+	*h = fromKV(found)
+	if !t.loader.isUsable(ctx, h) {
+		return false
 	}
-	return t.Map.Get(key, v)
+	var err error
+	*v, err = t.Map.DecodeHit(context.Background(), &found) // a local entry needs no wait
+	return err == nil
 }
 
 // LoadMany implements GetOrLoadMany.
@@ -64,13 +73,13 @@ func (t *Typed[K, V]) LoadMany(ctx context.Context, keys []K, load func(context.
 		for _, key := range keys {
 			var v V
 			var due hit
-			found := t.get(key, &v, &due)
+			found := t.get(ctx, key, &v, &due)
 			if !found {
 				missing = append(missing, key)
 				continue
 			}
 			values[key] = v
-			if due.Found() {
+			if due.Found() && t.loader.refreshAfter != 0 {
 				hits = append(hits, due)
 			}
 		}

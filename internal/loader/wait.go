@@ -38,6 +38,9 @@ func (r *request) wait(waiters []*waiter) (failed *waiter, err error) {
 	for {
 		before := len(p.waiting)
 		p = g.step(r, p.waiting)
+		if p.failed != nil && p.failed.isReload && !p.failed.result.failed { // its entry is being removed
+			r.awaitStores([]*waiter{p.failed}, timer)
+		}
 		if p.failed != nil || p.err != nil {
 			return p.failed, p.err
 		}
@@ -56,6 +59,7 @@ func (r *request) wait(waiters []*waiter) (failed *waiter, err error) {
 		r.allowance.spend(p.responseDue)
 	}
 	r.awaitStores(waiters, timer)
+	r.takeWinners(waiters)
 	return nil, nil
 }
 
@@ -68,6 +72,14 @@ type progress struct {
 	responseDue time.Time // from then on, the request waits for a response of the cluster
 }
 
+// add records that w keeps waiting. The caller holds Group.mu.
+func (p *progress) add(w *waiter) {
+	p.waiting = append(p.waiting, w)
+	if w.fallback != nil {
+		p.nextStep = earlier(p.nextStep, w.request.fallBackAt())
+	}
+}
+
 // step collects the results of r's waiters, and starts one fetch for those that are due.
 func (g *Group) step(r *request, waiters []*waiter) progress {
 	g.mu.Lock()
@@ -78,8 +90,9 @@ func (g *Group) step(r *request, waiters []*waiter) progress {
 	p := progress{waiting: waiters[:0], nextStep: earlier(r.timesOutAt(), now.Add(g.timeout)), responseDue: never}
 	for _, w := range waiters {
 		collected := w.collect(now)
-		if !collected {
-			p.waiting = append(p.waiting, w)
+		fellBack := w.fallBack(now)
+		if !collected && !fellBack {
+			p.add(w)
 			continue
 		}
 		g.withdraw(w)
@@ -160,6 +173,7 @@ func (g *Group) startDue(r *request, waiters []*waiter, now time.Time) {
 	for _, w := range due {
 		c := g.newCall(f, w.hit, w.shard.Outage())
 		c.owner = w
+		c.isReload = w.isReload
 		if mode == skipLeases {
 			c.state = starting
 			c.inheritVersion(w.calls)
@@ -195,7 +209,9 @@ func (p *progress) plan(now time.Time) {
 			continue
 		}
 		for _, c := range w.calls {
-			c.fetch.hedgeBy(w.request.hedgeAt)
+			if w.needsHedge() {
+				c.fetch.hedgeBy(w.request.hedgeAt)
+			}
 			p.responseDue = earlier(p.responseDue, later(c.fetch.responseDue, now))
 		}
 	}
@@ -224,8 +240,10 @@ func (r *request) confirm(all []joinedLoad) {
 		defer r.group.mu.Unlock()
 		for i, j := range batch {
 			changed := changes.Changed != nil && changes.Changed[i] > j.load.baseVersion.Load()
-			isRecent := confirmed || r.group.host.Since(j.load.start) < r.maxStaleness()
-			if isRecent && !changed {
+			age := r.group.host.Since(j.load.start)
+			isRecent := confirmed || age < r.maxStaleness()
+			mustReload := r.outer != nil && r.loadPrecedesGap(j.shard, age)
+			if isRecent && !changed && !mustReload {
 				j.version = changes.Version
 				continue
 			}
@@ -236,8 +254,7 @@ func (r *request) confirm(all []joinedLoad) {
 	})
 }
 
-// awaitStores waits for the waiters' values to be stored, so that the caller's next read finds them. If another write
-// has won, its value becomes the outcome.
+// awaitStores waits for the waiters' results to be written, so that the caller's next read reflects them.
 func (r *request) awaitStores(waiters []*waiter, timer *time.Timer) {
 	defer r.allowance.spend(time.Now())
 	timeout := min(r.allowance.left, r.allowance.total.remaining())
@@ -245,19 +262,27 @@ func (r *request) awaitStores(waiters []*waiter, timer *time.Timer) {
 		timeout = min(timeout, time.Until(r.deadline)/3)
 	}
 	timer.Reset(timeout)
-stores:
 	for _, w := range waiters {
+		if w.call == nil {
+			continue
+		}
 		select {
 		case <-w.call.done:
 		case <-timer.C:
-			break stores
+			return
 		case <-r.ctx.Done():
-			break stores
+			return
 		}
 	}
+}
+
+// takeWinners updates the outcomes of the waiters whose values have lost to another write.
+func (r *request) takeWinners(waiters []*waiter) {
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()
 	for _, w := range waiters {
-		w.take(w.call)
+		if w.call != nil {
+			w.take(w.call)
+		}
 	}
 }

@@ -14,8 +14,11 @@ type waiter struct {
 	request *request
 	version uint64 // the version of the key's group when the request joined a running load; otherwise 0
 
+	isReload bool    // the key has a value, but that is in doubt
+	fallback *result // that value, if the waiter may return it after all; see fallBack
+
 	// The outcome. It is set when the waiter leaves with a result.
-	call     *call
+	call     *call // nil if the result is the fallback
 	result   result
 	sequence uint64 // that of the call
 
@@ -31,7 +34,8 @@ type waiter struct {
 
 // retry returns a waiter for another attempt, which disregards the calls up to a sequence number.
 func (w *waiter) retry(staleUpTo uint64) *waiter {
-	return &waiter{hit: w.hit, index: w.index, request: w.request, staleUpTo: staleUpTo, hurried: true}
+	return &waiter{hit: w.hit, index: w.index, request: w.request, isReload: w.isReload, fallback: w.fallback,
+		staleUpTo: staleUpTo, hurried: true}
 }
 
 // The methods in the rest of this file require Group.mu.
@@ -66,6 +70,9 @@ func (w *waiter) isInCycle() bool {
 func (w *waiter) hasLoad() bool {
 	return slices.ContainsFunc(w.calls, func(c *call) bool { return c.state >= starting })
 }
+
+// needsHedge reports whether w has nothing to turn to if the load on another node hangs.
+func (w *waiter) needsHedge() bool { return w.fallback == nil && !w.hasLoad() }
 
 // dueAt returns when w stops relying on its calls, and starts one with its own function. That is at three quarters of
 // its time, unless the node has started a load since it arrived, and immediately if it has no calls.
@@ -119,6 +126,9 @@ func (w *waiter) mode(now time.Time) mode {
 func (w *waiter) accepts(c *call) bool {
 	r := w.request
 	res := &c.result
+	if r.outer != nil && res.precedesGap && c.start.At.IsZero() { // the call has found a value for a less strict caller
+		return false
+	}
 	if c.owner == w {
 		return res.err != errDropped
 	}

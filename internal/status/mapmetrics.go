@@ -54,6 +54,7 @@ func (g *gatherer) mapMetrics() {
 			counters.add("loads_total", float64(u.Loaded.Load()), "map", name, "result", "ok")
 			counters.add("loads_total", float64(u.Failed.Load()), "map", name, "result", "error")
 			counters.add("loads_total", float64(u.Shared.Load()), "map", name, "result", "shared")
+			counters.add("reloaded_keys_total", float64(u.Reloads.Load()), "map", name)
 			histograms.merge("load_duration_seconds", latency, "map", name)
 		}
 	}
@@ -78,6 +79,9 @@ func (g *gatherer) mapMetrics() {
 	g.add(monitor.Counter, "loads_total",
 		"Total number of loads by result: ok or error (the load function ran on this node), or shared "+
 			"(another caller loaded the value).", counters.samples("loads_total")...)
+	g.add(monitor.Counter, "reloaded_keys_total",
+		"Total number of keys that this node loaded again because their values may have missed an invalidation.",
+		counters.samples("reloaded_keys_total")...)
 	g.add(monitor.Histogram, "load_duration_seconds", "Latency of load functions.",
 		histograms.samples("load_duration_seconds")...)
 }
