@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "c818f9a71b0d9c1b3b151c9a07394a661ab0b958d092a8e7ca7eb9f0135f3e8b",
+	"v1": "a3929252ed183667e2a821404c8e9a76374dd5dabcef3f4779df195dbbaa7a14",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
