@@ -19,12 +19,17 @@ var everyNodeHoldsEveryPartition = imdgotest.WithCacheOptions(imdgo.WithReplicat
 // startFull starts a cluster whose budget is filled with entries that cannot be evicted.
 func startFull(t *testing.T, s *fixture, opts ...imdgotest.Option) {
 	s.start(t, append(opts, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20)))...)
+	fillBudget(t, s, 30_000, pageSize/2)
+}
+
+// fillBudget stores entries that cannot be evicted, of each size in turn, until no more fit.
+func fillBudget(t *testing.T, s *fixture, sizes ...int) {
 	name := s.name
 	s.name = "pinned"
 	pinned := openOn[string](t, s, "n1", imdgo.NoEviction)
 	s.name = name
 	keys := manyKeys("", 10_000)
-	for _, size := range []int{30_000, pageSize / 2} {
+	for _, size := range sizes {
 		for rejected := 0; rejected < 60; keys = keys[1:] { // enough to reach every partition
 			err := pinned.Set(ctx, keys[0], strings.Repeat("x", size))
 			if errors.Is(err, imdgo.ErrFull) {
