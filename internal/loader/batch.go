@@ -10,6 +10,7 @@ type batch struct {
 	hold  hold   // renews the leases while the calls are loading or storing; nil before that, or without lease
 
 	hasShadows  bool // the keys hold entries of another running release, which the values will not replace
+	isFill      bool // the values come from Aside.Fill, which stores them without a lease
 	awaitedTags bool // awaitHidden has already waited for pending tag invalidations
 }
 

@@ -36,6 +36,8 @@ type Group struct {
 	replicatedStores, partitionedStores window
 	revalidations                       revalidationClock
 
+	misses *missTable
+
 	sequence atomic.Uint64 // a logical clock that orders requests and loads; it advances under mu
 
 	mu           sync.Mutex              // guards the fields below, and parts of many other types
@@ -47,7 +49,7 @@ type Group struct {
 
 func newGroup(env environment) *Group {
 	g := &Group{environment: env, keys: make(map[local.Key]*keyState), loading: make(map[*fetch]struct{}),
-		numRefreshes: make(map[string]int)}
+		numRefreshes: make(map[string]int), misses: newMissTable(env)}
 	g.revalidations.origin = g.host.Now()
 	panics.AfterDone(g.store.Fail, g.store.Closing(), func() {
 		g.mu.Lock()
@@ -431,6 +433,7 @@ func (g *Group) reattach(f *fetch) {
 // the node-local cache.
 func (g *Group) Forget(name, key string) {
 	k := local.Key{Map: name, Key: key}
+	g.misses.addWrite(k) // first, because a fill creates its call before it checks for writes
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.local.Remove(k)
@@ -441,6 +444,7 @@ func (g *Group) Forget(name, key string) {
 
 // ForgetAll is Forget for all keys of a map.
 func (g *Group) ForgetAll(name string) {
+	g.misses.addWriteToAll(name)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.local.Clear(name)

@@ -39,7 +39,7 @@ func (f *fetch) store(_ int, b *batch) error {
 	defer b.releaseHold(absent)
 	var values, removals, shadows []*call
 	outage := b.shard.Outage()
-	mayWrite := outage == 0 && b.lease != nil
+	mayWrite := outage == 0 && (b.lease != nil || b.isFill)
 	for i, c := range b.calls {
 		r := &c.loaded
 		absent[i] = !r.found && r.err == nil && !r.precedesGap
@@ -162,6 +162,7 @@ func (f *fetch) write(ctx context.Context, s shard, calls []*call) {
 	discarded, overwritten, err := f.storeUnchanged(ctx, s, calls)
 	isRefused := err != nil && !errors.Is(err, errs.ErrTooLarge)
 	for i, c := range calls {
+		c.isStored = err == nil && discarded == 0
 		if !isRemoval && (isRefused || c.isHidden()) {
 			f.keep(calls[i : i+1])
 		} else {

@@ -1,0 +1,217 @@
+package loader
+
+import (
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+	"unsafe"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
+	"github.com/inelpandzic/imdgo/internal/loader/misses"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/panics"
+)
+
+const (
+	// missSweepInterval is the interval at which the memory of expired misses is freed.
+	missSweepInterval = time.Second
+	// missedKeyOverhead is the memory of a missedKey, also in the LRU and the tracker, without its key and records.
+	missedKeyOverhead = int64(unsafe.Sizeof(missedKey{})) + 288
+)
+
+// An origin is the state of this node at a miss. It is what a [call] records before its load starts.
+type origin struct {
+	period   local.Period
+	cluster  uint64
+	version  uint64 // of the replica
+	sequence uint64 // Group.sequence
+	writes   uint64 // missedKey.writes
+	start    node.Moment
+}
+
+// A missedKey is a key with recent misses of [Aside.Get].
+type missedKey struct {
+	tracking fsm.Tracking
+	writes   atomic.Uint64 // advances when this node writes or invalidates the key, or stops counting that
+
+	// Guarded by missTable.mu.
+	log      misses.Log[origin]
+	lastMiss node.Moment
+	cost     int64
+}
+
+// A missTable holds the recent misses of all maps on this node. It borrows its memory from the node-local cache, and
+// discards the keys with the oldest misses if that runs out.
+type missTable struct {
+	environment
+	epoch time.Time    // of the times in the logs
+	bytes atomic.Int64 // written with mu held
+
+	mu      sync.Mutex // guards the fields below
+	keys    *simplelru.LRU[local.Key, *missedKey]
+	peakLen int         // the most keys that the current LRU has held
+	sweeper *time.Timer // calls sweep periodically while there are keys
+}
+
+func newMissTable(env environment) *missTable {
+	t := &missTable{environment: env, epoch: time.Now()}
+	t.keys = t.newLRU()
+	t.sweeper = panics.AfterFunc(t.store.Fail, missSweepInterval, t.sweep)
+	t.sweeper.Stop()
+	t.local.OnShrink(t.shrink)
+	return t
+}
+
+func (t *missTable) newLRU() *simplelru.LRU[local.Key, *missedKey] {
+	lru, _ := simplelru.NewLRU(math.MaxInt, t.release) // fails only if size <= 0
+	return lru
+}
+
+func (t *missTable) now() time.Duration { return time.Since(t.epoch) }
+
+// addMiss records a miss in a shard. sequence is the current Group.sequence.
+func (t *missTable) addMiss(key local.Key, s shard, sequence uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.keys.Len() == 0 {
+		t.sweeper.Reset(missSweepInterval)
+	}
+	k, ok := t.keys.Get(key)
+	if !ok {
+		k = &missedKey{log: misses.Log[origin]{Lifetime: t.timeout}}
+		k.tracking, _ = s.Track(key.Key)
+		t.keys.Add(key, k)
+		t.peakLen = max(t.peakLen, t.keys.Len())
+	}
+	k.lastMiss = t.host.Now()
+	o := origin{period: s.Period(), cluster: s.DataID(), sequence: sequence, writes: k.writes.Load(), start: k.lastMiss}
+	o.version = t.replica.Version() // last, so that it is from that period and cluster, or a later one
+	k.log.Miss(t.now(), o)
+	t.setCost(k, missedKeyOverhead+int64(len(key.Key)+k.log.Bytes()))
+	t.evict()
+}
+
+// An answer is the outcome of [missTable.answer]. For an action other than [misses.Store], the rest is unset.
+type answer struct {
+	action   misses.Action
+	key      *missedKey
+	origin   origin
+	lastMiss node.Moment
+}
+
+// isSuperseded reports whether this node may have written or invalidated the key since the origin.
+func (a *answer) isSuperseded() bool { return a.key.writes.Load() != a.origin.writes }
+
+// answer answers the newest open miss of a key with a value; see [misses.Log.Fill].
+func (t *missTable) answer(key local.Key, value misses.Hash) answer {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	k, ok := t.keys.Peek(key)
+	if !ok {
+		return answer{action: misses.Compare}
+	}
+	action, o := k.log.Fill(t.now(), value)
+	return answer{action, k, o, k.lastMiss}
+}
+
+// stored records that the cluster has stored the value of an answer.
+func (t *missTable) stored(key local.Key, value misses.Hash) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	k, ok := t.keys.Peek(key)
+	if !ok {
+		return
+	}
+	k.log.Stored(value)
+	if k.log.IsEmpty(t.now()) {
+		t.keys.Remove(key)
+	}
+}
+
+// addWrite records that this node is about to write or invalidate a key.
+func (t *missTable) addWrite(key local.Key) {
+	if t.bytes.Load() == 0 {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if k, ok := t.keys.Peek(key); ok {
+		k.writes.Add(1)
+	}
+}
+
+// addWriteToAll is addWrite for all keys of a map.
+func (t *missTable) addWriteToAll(name string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, key := range t.keys.Keys() {
+		if key.Map == name {
+			k, _ := t.keys.Peek(key)
+			k.writes.Add(1)
+		}
+	}
+}
+
+// shrink discards the keys that exceed a lowered limit.
+func (t *missTable) shrink() {
+	if t.isOverLimit() { // checked before locking, because the state machine calls it
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.evict()
+	}
+}
+
+func (t *missTable) isOverLimit() bool { return t.bytes.Load() > t.local.MaxLent() }
+
+// sweep discards the keys whose misses have expired, and reallocates the LRU if it has become much smaller, because a
+// Go map never shrinks.
+func (t *missTable) sweep() {
+	isStopped := t.store.Err() != nil
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for {
+		_, k, ok := t.keys.GetOldest()
+		if !ok || !(isStopped || k.log.IsEmpty(t.now())) {
+			break
+		}
+		t.keys.RemoveOldest()
+	}
+	if old := t.keys; old.Len() < t.peakLen/2 {
+		t.keys = t.newLRU()
+		t.peakLen = old.Len()
+		for _, key := range old.Keys() {
+			k, _ := old.Peek(key)
+			t.keys.Add(key, k)
+		}
+	}
+	if t.keys.Len() > 0 {
+		t.sweeper.Reset(missSweepInterval)
+	}
+}
+
+// The methods in the rest of this file require mu.
+
+// evict spares the newest key, so that even a long one can be cached with a small budget.
+func (t *missTable) evict() {
+	for t.keys.Len() > 1 && t.isOverLimit() {
+		t.keys.RemoveOldest()
+	}
+}
+
+func (t *missTable) release(_ local.Key, k *missedKey) {
+	k.writes.Add(1)
+	k.tracking.Stop()
+	t.setCost(k, 0)
+}
+
+func (t *missTable) setCost(k *missedKey, cost int64) {
+	if change := cost - k.cost; change != 0 {
+		k.cost = cost
+		t.bytes.Add(change)
+		t.local.Lend(change)
+	}
+}
