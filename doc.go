@@ -39,6 +39,9 @@
 // without [Cache.Close] reloads the keys in use, and after a minute without a quorum, GetOrLoad needs
 // the database. A process that is not a member is not covered until it joins, so keep a TTL.
 //
+// If your code has separate calls of get and set, as behind a cache interface, use an [Aside]. Do not
+// fill with Set, which can store an old row after its invalidation.
+//
 // If a value is built from several rows, tag it with [TagsFunc]. [Cache.InvalidateTags] then removes
 // everything that was built from a row.
 //
@@ -72,7 +75,7 @@
 // A method that takes a context may contact other nodes. If the context has no deadline,
 // [WithTimeout] applies, though not to the duration of an iteration, such as [Map.Watch] or
 // [Cluster.Events]. A method without a context only reads local memory, except for [Cache.Set],
-// [Cache.Delete] and [Cache.Close].
+// [Cache.Delete], [Cache.Close] and the methods of [Aside].
 //
 // A canceled context fails every write except an invalidation. Clients can cancel their requests, so pass
 // [context.WithoutCancel] to a write that they must not skip, such as a logout or a rate limit's count.

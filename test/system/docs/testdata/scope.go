@@ -95,6 +95,7 @@ var (
 	cache                  *imdgo.Cache
 	users, products, pages *imdgo.Map[string, User]
 	counters, prices       *imdgo.Map[string, int]
+	aside                  *imdgo.Aside[string, User]
 	images                 *imdgo.PartitionedMap[string, []byte]
 	entry                  imdgo.Entry[User]
 	version                imdgo.Version

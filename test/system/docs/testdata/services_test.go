@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	newcache "github.com/inelpandzic/imdgo/test/system/docs/cache-interface/after"
 	newlogins "github.com/inelpandzic/imdgo/test/system/docs/go-cache/after"
 	newthumbnails "github.com/inelpandzic/imdgo/test/system/docs/groupcache/after"
 	newcarts "github.com/inelpandzic/imdgo/test/system/docs/redis/after"
@@ -148,5 +149,36 @@ func TestCarts(t *testing.T) {
 		fill(a, b)
 		want(t, "items after", len(must(b.Get(ctx, "ada")).Items), 10)
 		want(t, "another cart", must(b.Get(ctx, "bob")), "{[]}")
+	})
+}
+
+func TestCacheInterface(t *testing.T) {
+	type user struct{ Name string }
+	start := func(c *imdgo.Cache) (newcache.Cache, error) {
+		return newcache.NewCache[*user](c, "users", imdgo.TTL(time.Hour))
+	}
+	instances(t, start, func(t *testing.T, a, b newcache.Cache) {
+		get := func(c newcache.Cache) string {
+			value, found := c.Get(ctx, "ada")
+			if !found {
+				return fmt.Sprint(value)
+			}
+			return value.(*user).Name
+		}
+		for name, change := range map[string]func(){
+			"Delete":              func() { b.Delete(ctx, "ada") },
+			"Clear":               func() { b.Clear(ctx) },
+			"Set after a commit":  func() { b.Set(ctx, "ada", &user{"new"}) },
+			"Set of another type": func() { b.Set(ctx, "ada", "new") },
+		} {
+			want(t, "before "+name, get(a), "<nil>")
+			change()
+			a.Set(ctx, "ada", &user{"old"})
+			want(t, "after "+name, get(a), "<nil>")
+			a.SetWithTTL(ctx, "ada", &user{"new"}, time.Second)
+			settle()
+			want(t, "on the other instance", get(b), "new")
+			time.Sleep(2 * time.Second)
+		}
 	})
 }
