@@ -61,7 +61,10 @@ test/nextversion:
 	go test -tags nextversion -run 'NextVersion|Golden|LaterVersion' ./fsm
 
 $(filter-out test/system,$(MODULE_NAMES:%=test/%)): test/%:
-	go -C $(MODULE_DIR) test ./...
+	go -C $(MODULE_DIR) test $(TEST_FLAGS) ./...
+
+# Go's result cache does not track the programs that these tests build.
+test/catalog: TEST_FLAGS := -count=1
 
 .PHONY: test/compat/newest
 test/compat: test/compat/newest

@@ -40,4 +40,7 @@ jobs:
           go-version: "1.26"
           check-latest: true
           cache-dependency-path: "**/go.sum"
+      - name: install PostgreSQL # the tests start their own server
+        if: matrix.name == 'long tests'
+        run: ls /usr/lib/postgresql/*/bin/initdb || { sudo apt-get update && sudo apt-get install -y postgresql; }
       - run: ${{ matrix.command }}

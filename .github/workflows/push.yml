@@ -25,6 +25,7 @@ jobs:
           - race
           - test-386
           - checkptr
+          - test/catalog
           - test/otel test/prometheus test/system/docs
     steps:
       - uses: actions/checkout@v5
@@ -35,4 +36,7 @@ jobs:
           go-version: "1.26"
           check-latest: true
           cache-dependency-path: "**/go.sum"
+      - name: install PostgreSQL # the tests start their own server
+        if: matrix.targets == 'test/catalog'
+        run: ls /usr/lib/postgresql/*/bin/initdb || { sudo apt-get update && sudo apt-get install -y postgresql; }
       - run: make ${{ matrix.targets }}

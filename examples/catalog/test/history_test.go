@@ -1,0 +1,143 @@
+//go:build linux
+
+package test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+)
+
+const (
+	// slowRequest is the duration of a request that runs into an instance that does not respond for a second. It is a
+	// little shorter, because the request may start after that second has begun.
+	slowRequest = 900 * time.Millisecond
+	// stalenessBound is how long an old value may be served if the cluster is not healthy.
+	stalenessBound = time.Minute
+)
+
+type span struct{ start, end time.Time }
+
+// call is a request for a product, with the revision that it read or created.
+type call struct {
+	span
+	instance string
+	id       string
+	revision int64 // 0 if unknown
+	failed   bool
+}
+
+// isPrompt reports whether a request succeeded, and gave no sign of an instance that does not respond.
+func (c call) isPrompt() bool { return !c.failed && c.end.Sub(c.start) < slowRequest }
+
+// history holds what the clients have observed.
+type history struct {
+	updates, reads []call
+	healthy        []span // the successful probes, in order
+}
+
+// faults returns the periods in which the cluster may not have been healthy. The only evidence of one is a request
+// that failed or took a second. Later updates skip an instance that has fallen behind, and do not wait without a
+// leader, so the period lasts until a probe succeeds.
+func (h history) faults() []span {
+	var faults []span
+	for _, c := range slices.Concat(h.updates, h.reads) {
+		if c.isPrompt() {
+			continue
+		}
+		fault := span{c.start, c.end.Add(stalenessBound)}
+		next := slices.IndexFunc(h.healthy, func(probe span) bool { return probe.start.After(c.end) })
+		if next >= 0 {
+			fault.end = h.healthy[next].end
+		}
+		faults = append(faults, fault)
+	}
+	return faults
+}
+
+// verdict is the result of checking a history.
+type verdict struct {
+	excused    int // updates that overlap a fault
+	old        int // reads of an old revision that the guarantee allows
+	violations []string
+}
+
+// check compares each read with the guarantee: it must reflect every update that returned before it started, or, if
+// the update overlaps a fault, a minute before.
+func (h history) check() verdict {
+	type change struct {
+		call
+		due time.Time
+	}
+	var v verdict
+	changes, faults := make(map[string][]change), h.faults()
+	for _, update := range h.updates {
+		c := change{update, update.end}
+		overlaps := func(fault span) bool { return update.start.Before(fault.end) && update.end.After(fault.start) }
+		if slices.ContainsFunc(faults, overlaps) {
+			c.due = update.end.Add(stalenessBound)
+			v.excused++
+		}
+		changes[update.id] = append(changes[update.id], c)
+	}
+	for _, read := range h.reads {
+		missed := func(c change) bool { return c.revision > read.revision && read.start.After(c.end) }
+		overdue := func(c change) bool { return missed(c) && read.start.After(c.due) }
+		i := slices.IndexFunc(changes[read.id], overdue)
+		if i >= 0 {
+			c := changes[read.id][i]
+			text := fmt.Sprintf("%s returned revision %d of %s, %v after %s wrote %d in %v", read.instance,
+				read.revision, read.id, read.start.Sub(c.end), c.instance, c.revision, c.end.Sub(c.start))
+			v.violations = append(v.violations, text)
+		} else if slices.ContainsFunc(changes[read.id], missed) {
+			v.old++
+		}
+	}
+	return v
+}
+
+// judge fails the test if a read violates the guarantee, or if too few updates were free of faults to tell.
+func (h history) judge(t *testing.T) {
+	t.Helper()
+	v := h.check()
+	t.Logf("judged %d responses against %d updates, of which %d overlap a fault; %d were old within the guarantee",
+		len(h.reads), len(h.updates), v.excused, v.old)
+	n := len(v.violations)
+	if n > 0 {
+		t.Errorf("%d responses were too old, from\n%s\nto\n%s", n, v.violations[0], v.violations[n-1])
+	}
+	const minUpdates = 100
+	if len(h.updates)-v.excused < minUpdates {
+		t.Errorf("fewer than %d updates were free of faults", minUpdates)
+	}
+}
+
+func TestCheckExcusesOnlyFaults(t *testing.T) {
+	during := func(from, to int) span { return span{time.UnixMilli(int64(from)), time.UnixMilli(int64(to))} }
+	update := func(from, to int) call { return call{span: during(from, to), id: "tea", revision: 2} }
+	slow := call{span: during(0, 1000), id: "cake", revision: 2}
+	lost := call{span: during(0, 10), id: "tea", revision: 2, failed: true}
+	for _, test := range []struct {
+		name    string
+		updates []call
+		oldRead int // when revision 1 is read, in milliseconds
+		allowed bool
+	}{
+		{"during the update", []call{update(0, 10)}, 9, true},
+		{"after the update", []call{update(0, 899)}, 900, false},
+		{"after a slow update", []call{update(0, 1000)}, 1001, true},
+		{"a minute after a slow update", []call{update(0, 1000)}, 61_001, false},
+		{"after a lost invalidation", []call{lost}, 60_000, true},
+		{"a minute after a lost invalidation", []call{lost}, 60_011, false},
+		{"while an instance may be skipped", []call{slow, update(1500, 1510)}, 1511, true},
+		{"once the cluster is healthy again", []call{slow, update(2200, 2210)}, 2211, false},
+	} {
+		read := call{span: during(test.oldRead, test.oldRead+1), id: "tea", revision: 1}
+		v := history{test.updates, []call{read}, []span{during(2000, 2100)}}.check()
+		allowed := len(v.violations) == 0
+		if allowed != test.allowed {
+			t.Errorf("an old response %s: allowed is %v, want %v", test.name, allowed, test.allowed)
+		}
+	}
+}
