@@ -72,8 +72,8 @@ func (h *History) isUnchanged(op *command.Op, key []byte) bool {
 	if op.Since > 0 { // 0 means that the load started before the node knew any version
 		removed = max(removed, h.state.removals.firstVersion)
 	}
-	return max(removed, written, h.state.coverage.gapVersion()) <= op.Since &&
-		h.state.liveVersion(e) <= op.OldVersion
+	removed = max(removed, h.state.coverage.gapVersion())
+	return max(removed, written) <= op.Since && h.state.liveVersion(e) <= op.OldVersion
 }
 
 // FirstInvalidation returns the version of the first invalidation of any of the tags after since, or 0 if
