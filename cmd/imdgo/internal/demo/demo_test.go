@@ -88,7 +88,7 @@ func TestVerifyFindsMissingAndRepeatedWrites(t *testing.T) {
 				d.write(d.nodes[0])
 			}
 			test.spoil(d, n)
-			d.verify()
+			d.verify(0)
 			if d.failed != (test.want != "") || !strings.Contains(out.String(), test.want) {
 				t.Errorf("want %q, got\n%s", test.want, &out)
 			}

@@ -97,6 +97,18 @@ func (s stdio) Read(p []byte) (int, error) {
 // Ready waits until this node has applied all previously acknowledged writes.
 func (n *Node) Ready(int, *int) error { return n.cache.WaitReady(context.Background()) }
 
+// AwaitGap waits until the cluster has recorded that a process exited without Close.
+func (n *Node) AwaitGap(int, *int) error {
+	ctx, cancel := context.WithTimeout(context.Background(), checkTimeout)
+	defer cancel()
+	for e := range n.cache.Cluster().Events(ctx, 0) {
+		if e.Name == "invalidation_gap" {
+			return nil
+		}
+	}
+	return errors.New("the cluster has not noticed the crash")
+}
+
 // Set stores an entry, and reports the write's latency.
 func (n *Node) Set(w Write, latency *time.Duration) error {
 	start := time.Now()

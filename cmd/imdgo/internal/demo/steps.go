@@ -84,7 +84,7 @@ func (d *demo) replicate() {
 	for i := range latency {
 		latency[i] = d.write(writer)
 	}
-	readLatency := d.verify()
+	readLatency := d.verify(0)
 	slices.Sort(latency[:])
 	fmt.Fprintf(d.out, "   The median write took %v, and the average read %v.\n",
 		roundDuration(latency[len(latency)/2]),
@@ -104,9 +104,9 @@ func keyOf(number int64) string { return fmt.Sprint("key ", number) }
 func valueOf(key string) string { return "value of " + key }
 
 // verify checks that every node holds every entry stored by write, and that each write was applied exactly
-// once. Every applied write increments the version by one, so n entries must have n consecutive versions.
-// verify returns the average read latency.
-func (d *demo) verify() (readLatency time.Duration) {
+// once. Every applied write increments the version by one, and so does each of the crashes between the first and the
+// last write. verify returns the average read latency.
+func (d *demo) verify(crashes int) (readLatency time.Duration) {
 	keys := make([]string, d.writes.Load())
 	for i := range keys {
 		keys[i] = keyOf(int64(i + 1))
@@ -130,8 +130,8 @@ func (d *demo) verify() (readLatency time.Duration) {
 		minCorrect = min(minCorrect, correct)
 	}
 	d.check(minCorrect == len(keys), "%d of %d acknowledged writes are on all nodes.", minCorrect, len(keys))
-	applied := last - first + 1
-	d.check(int(applied) == len(keys), "The cluster applied %d writes, each exactly once.", applied)
+	applied := int(last-first+1) - crashes
+	d.check(applied == len(keys), "The cluster applied %d writes, each exactly once.", applied)
 	return readLatency
 }
 
@@ -180,11 +180,13 @@ func (d *demo) failOver() {
 		d.call(victim, "Ready", 0, new(int))
 		outage = time.Since(start)
 		time.Sleep(phase)
+		d.call(others[0], "AwaitGap", 0, new(int))
+		d.write(others[0]) // the crash must not come after the last write; see verify
 	})
 	stop.Store(true)
 	writers.Wait()
 	d.check(true, "%s restarted empty, and caught up within %v.", victim.name, roundDuration(outage))
-	d.verify()
+	d.verify(1)
 }
 
 // expire writes an entry with a TTL and waits until no node returns it.
