@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 
 	"github.com/inelpandzic/imdgo/test/system/chaos/histories"
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
 )
 
 // runHistory runs a history in fake time.
@@ -27,7 +28,7 @@ func runHistory(t *testing.T, seed uint64, o options) (r report) {
 	cfg := histories.Config{
 		Seed:      seed,
 		Only:      o.events,
-		Workloads: histories.Workloads,
+		Workloads: historyWorkloads(seed, o),
 		Dir:       dir,
 		Log:       slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}),
 	}
@@ -43,6 +44,7 @@ func runHistory(t *testing.T, seed uint64, o options) (r report) {
 		Faults:    h.Kinds,
 		Events:    h.Events,
 		Unchecked: h.Unchecked,
+		Judged:    h.Judged,
 		Violation: h.Violation,
 		Trace:     h.Trace,
 	}
@@ -50,6 +52,17 @@ func runHistory(t *testing.T, seed uint64, o options) (r report) {
 		r.NodeLog = log.Bytes()
 	}
 	return r
+}
+
+// historyWorkloads returns the workloads of a history. One that commits to a database prolongs a history by a minute,
+// so only every third has one, unless the user has selected the workloads.
+func historyWorkloads(seed uint64, o options) []string {
+	selected := strings.Split(o.workloads, ",")
+	committers := slices.DeleteFunc(selected, func(name string) bool { return !workload.Commits(name) })
+	if len(committers) == 0 || (o.workloads == allWorkloads && seed%3 != 0) {
+		return histories.Workloads
+	}
+	return append(slices.Clone(histories.Workloads), committers[seed%uint64(len(committers))])
 }
 
 // shrinkHistory removes the events of a history that are not needed to reproduce its violation.

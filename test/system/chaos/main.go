@@ -235,6 +235,9 @@ func searchAndReport(ctx context.Context, o options) error {
 				t.faultCount())
 		}
 	})
+	for _, verdict := range slices.Sorted(maps.Keys(t.judged)) {
+		fmt.Printf("%7d reads %s\n", t.judged[verdict], verdict)
+	}
 	fmt.Printf("%d runs, %d calls, %d faults, %d violations in %.0f s\n", t.Runs, t.Calls, t.faultCount(),
 		len(t.Violations), time.Since(start).Seconds())
 	if t.Unchecked > 0 {

@@ -71,13 +71,16 @@ func needsFastLinks(name string) bool {
 	return slices.Contains([]string{"replicas", "streams", "watches", "locks", "idle"}, name)
 }
 
-// chooseWorkloads picks up to four workloads. The restarts workload always runs alone, because it loses all entries.
+// chooseWorkloads picks up to four workloads. The restarts workload loses all entries, which only freshness tolerates.
 func (p *plan) chooseWorkloads(r *rand.Rand, workloads []string) {
 	others := slices.DeleteFunc(slices.Clone(workloads), func(name string) bool { return name == workload.Restarts })
 	p.DataLoss = len(others) == 0 || (len(others) < len(workloads) && !p.Durable && r.IntN(10) == 0)
 	if p.DataLoss {
 		p.Durable = false
 		p.Workloads = []string{workload.Restarts}
+		if slices.Contains(others, workload.Freshness) && r.IntN(2) == 0 {
+			p.Workloads = append(p.Workloads, workload.Freshness)
+		}
 		return
 	}
 	slices.Sort(others)
@@ -88,8 +91,14 @@ func (p *plan) chooseWorkloads(r *rand.Rand, workloads []string) {
 // capabilities returns the capabilities that depend on the workloads. The workloads "locks" and "idle" verify
 // expiry times, so they cannot tolerate the slow links of a gray failure.
 func (p plan) capabilities() (caps faults.Capability) {
+	if slices.ContainsFunc(p.Workloads, workload.Commits) {
+		caps |= faults.Commits
+	}
+	if !slices.ContainsFunc(p.Workloads, func(name string) bool { return !workload.Commits(name) }) {
+		caps |= faults.LongOutages
+	}
 	if slices.Contains(p.Workloads, "locks") || slices.Contains(p.Workloads, "idle") {
-		return 0
+		return caps
 	}
 	if slices.Contains(p.Workloads, "partitions") {
 		caps |= faults.Partitions
@@ -106,6 +115,7 @@ type report struct {
 	Calls     int64
 	Faults    map[string]int // number of injected faults, by name
 	Unchecked int            // number of keys whose linearizability check timed out
+	Judged    map[string]int // see workload.Run.Judged
 	Limits    []string       // faults that the system does not permit
 	Violation *workload.Violation
 	Trace     []uint64 // see workload.Run.Trace
@@ -120,11 +130,13 @@ const maxRecovery = time.Minute
 // runPlan runs the workloads while it injects faults. The returned function checks the recorded calls and
 // completes the report. It is slow, and does not need the cluster.
 func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*report)) {
+	start := time.Now()
 	run := &workload.Run{
 		Cluster:   c,
 		Pace:      p.Pace,
 		Seed:      p.Seed,
-		Start:     time.Now(),
+		Start:     start,
+		Faults:    workload.NewFaultLog(start),
 		InProcess: inProcess,
 		Jumps:     p.Jumps,
 	}
@@ -144,7 +156,7 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 		clients.Go(func() { w.RunClients(ctx) })
 	}
 	injecting, stop := context.WithTimeout(ctx, p.Length)
-	injector := faults.New(c, rand.New(rand.NewPCG(p.Seed, 1)), p.FaultDuration, p.capabilities())
+	injector := faults.New(c, run, rand.New(rand.NewPCG(p.Seed, 1)), p.FaultDuration, p.capabilities())
 	if p.FaultFilter != "" {
 		injector.Only(p.FaultFilter)
 	}
@@ -177,6 +189,7 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 			}
 		}
 		r.Unchecked = run.Unchecked
+		r.Judged = run.Judged
 	}
 }
 

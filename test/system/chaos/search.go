@@ -33,8 +33,9 @@ type totals struct {
 	Unchecked   int64 // number of keys whose linearizability check timed out
 	Faults      map[string]int64
 	Violations  []failedRun
-	lastSeed    uint64   // the largest seed that was run
-	limits      []string // faults that the system does not permit
+	judged      map[string]int // see workload.Run.Judged
+	lastSeed    uint64         // the largest seed that was run
+	limits      []string       // faults that the system does not permit
 }
 
 func (t *totals) faultCount() (n int64) {
@@ -92,7 +93,7 @@ func build(ctx context.Context, o options, bug string) (program string, err erro
 func search(ctx context.Context, program string, o options, maxViolations int, onProgress func(*totals)) *totals {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	t := &totals{Faults: map[string]int64{}}
+	t := &totals{Faults: map[string]int64{}, judged: map[string]int{}}
 	var mu sync.Mutex // guards t
 	add := func(r report) {
 		mu.Lock()
@@ -107,6 +108,9 @@ func search(ctx context.Context, program string, o options, maxViolations int, o
 		t.limits = r.Limits
 		for name, n := range r.Faults {
 			t.Faults[name] += int64(n)
+		}
+		for verdict, n := range r.Judged {
+			t.judged[verdict] += n
 		}
 		if r.Violation != nil {
 			v := failedRun{o.reproCommand(r.Seed), r}

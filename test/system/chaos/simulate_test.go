@@ -3,6 +3,8 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
 )
 
 // This test makes a few simulated runs, so that a plain go test detects broken reads or writes.
@@ -11,6 +13,22 @@ func TestRegistersAreLinearizableDuringFaults(t *testing.T) {
 		if r := simulateOnce(t, newPlan(seed, []string{"registers"})); r.Violation != nil {
 			t.Errorf("%s\n%s\nto reproduce: %s", r.Violation.Text, strings.Join(r.Violation.Calls, "\n"),
 				options{place: simulation, workloads: "registers"}.reproCommand(seed))
+		}
+	}
+}
+
+// The conditions of the guarantee against stale values must leave reads to judge, even while nodes are killed.
+func TestStaleValueChecksAreNotVacuous(t *testing.T) {
+	p := newPlan(1, []string{workload.Freshness})
+	p.FaultFilter = "between a commit"
+	r := simulateOnce(t, p)
+	if r.Violation != nil {
+		t.Fatalf("%s\n%s", r.Violation.Text, strings.Join(r.Violation.Calls, "\n"))
+	}
+	for _, verdict := range []string{workload.JudgedHealthy, workload.JudgedAwaited, workload.JudgedLate,
+		workload.JudgedLost} {
+		if r.Judged[verdict] == 0 {
+			t.Errorf("no read was %s: %v", verdict, r.Judged)
 		}
 	}
 }

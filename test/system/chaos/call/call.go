@@ -45,6 +45,9 @@ const (
 	InvalidateTags // Keys holds the tags
 	InvalidateAll  // Keys lists the keys in use, for the checker
 	Rewrite        // an Update that changes only the padding of an existing value
+	Get            // Map.Get
+	Probe          // a Read that also reports Result.Member
+	Commit         // changes a row of the database to the version Value; it only reports Result.Member
 )
 
 var kindNames = []string{
@@ -74,6 +77,9 @@ var kindNames = []string{
 	InvalidateAll:   "InvalidateAll",
 	Rewrite:         "Update",
 	Pending:         "PendingInvalidations",
+	Get:             "Get",
+	Probe:           "Probe",
+	Commit:          "Commit",
 }
 
 func (k Kind) String() string { return kindNames[k] }
@@ -147,13 +153,15 @@ type Result struct {
 	UpdateIDs []int64 // for Update on Tallies: IDs of the latest updates that Value includes, newest first
 	Batches   []Batch // for Watch
 	Bookmark  string
-	Members   []string // for Members: the address of each member
-	Healthy   bool     // for Members: all members are healthy, and hold all replicas of every partition
-	Node      Node     // for Inspect
-	Process   int      // number of the process that served the call; starts at 1, and grows with each restart
-	Release   Release  // the release that this process runs
-	Paused    bool     // the node's process was paused during the call or just before
-	Halted    bool     // a failpoint may have blocked the call in the middle of a read
+	Members   []string  // for Members: the address of each member
+	Healthy   bool      // for Members: all members are healthy, and hold all replicas of every partition
+	Node      Node      // for Inspect
+	Member    Member    // for Probe and Commit
+	Clusters  [2]string // for a map with the prefix Lasting: the node's cluster before and after the call
+	Process   int       // number of the process that served the call; starts at 1, and grows with each restart
+	Release   Release   // the release that this process runs
+	Paused    bool      // the node's process was paused during the call or just before
+	Halted    bool      // a failpoint may have blocked the call in the middle of a read
 }
 
 // Node is the status of a node.
@@ -213,6 +221,10 @@ func (c *Caller) Do(req *Call) (res Result) {
 		cancel()
 	}
 	res.Release = c.Release
+	if isLasting(req.Map) {
+		res.Clusters[0] = ClusterOf(c.cache)
+		defer func() { res.Clusters[1] = ClusterOf(c.cache) }()
+	}
 	err := c.do(ctx, req, &res)
 	switch {
 	case err == nil:
@@ -235,6 +247,9 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 		return nil
 	case Inspect:
 		res.Node = c.inspect()
+		return nil
+	case Commit:
+		res.Member = c.member()
 		return nil
 	case Pending:
 		res.Pending = c.cache.Stats().PendingInvalidations
@@ -271,6 +286,15 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 	switch req.Kind {
 	case Read, Snapshot:
 		return read(ctx, m, req, res)
+	case Probe:
+		_, err = m.GetEntry(ctx, req.Keys[0], imdgo.Linearizable)
+		res.Member = c.member()
+	case Get:
+		v, found := m.(*imdgo.Map[string, Value]).Get(req.Keys[0])
+		if !found {
+			return imdgo.ErrNotFound
+		}
+		res.Value = v.N
 	case Set:
 		return m.Set(ctx, req.Keys[0], value, ttl...)
 	case SetMany:

@@ -32,6 +32,13 @@ const (
 	// Tagged is the name prefix of maps whose entries are tagged by [TagsOf]. In the name of a partitioned map,
 	// it comes after the prefix Partitioned.
 	Tagged = "tagged "
+	// Lasting is the name prefix of maps whose entries outlast a run, in any release. It comes after the prefixes
+	// Partitioned and Tagged.
+	Lasting = "lasting "
+	// Aside is the name prefix of maps that are loaded through an imdgo.Aside. It comes after the prefix Lasting.
+	Aside = "aside "
+	// Awaited is opened with WaitForAll. It has the prefix Lasting.
+	Awaited = "awaited"
 )
 
 const (
@@ -42,6 +49,8 @@ const (
 	refreshedTTL = time.Second
 	// MaxStaleness is the value of [imdgo.MaxStaleness] for the map [BoundedRows].
 	MaxStaleness = time.Second
+	// LongMaxStaleness replaces MaxStaleness in a map with the prefix [Lasting].
+	LongMaxStaleness = 90 * time.Second
 	// rowTTL is the TTL of the map [RefreshedRows].
 	rowTTL = 3 * time.Second
 	// RowRefreshAfter is the value of [imdgo.RefreshAfter] for the map [RefreshedRows].
@@ -50,6 +59,11 @@ const (
 
 // IsPartitioned reports whether the named map is partitioned.
 func IsPartitioned(name string) bool { return strings.HasPrefix(name, Partitioned) }
+
+// IsAside reports whether the named map is loaded through an imdgo.Aside.
+func IsAside(name string) bool { return strings.Contains(name, Lasting+Aside) }
+
+func isLasting(name string) bool { return strings.Contains(name, Lasting) }
 
 // hasOwnTTL reports whether writes to the named map leave the expiry to its options, instead of passing a TTL.
 func hasOwnTTL(name string) bool {
@@ -83,6 +97,9 @@ func (r Release) mapOptions(name string) []imdgo.MapOption {
 	if !CachesRows(name) {
 		return opts
 	}
+	if isLasting(name) {
+		r = Release{Schema: r.Schema}
+	}
 	if tagged && !r.Untagged {
 		opts = append(opts, imdgo.TagsFunc(func(key string, _ Value) []string { return TagsOf(name, key) }))
 	}
@@ -95,7 +112,7 @@ func (r Release) mapOptions(name string) []imdgo.MapOption {
 	return opts
 }
 
-// baseOptions returns the options of a map whose name has no prefix.
+// baseOptions returns the options of a map whose name has neither of the prefixes Partitioned and Tagged.
 func baseOptions(name string) []imdgo.MapOption {
 	switch name {
 	case Evictable:
@@ -108,6 +125,12 @@ func baseOptions(name string) []imdgo.MapOption {
 		return []imdgo.MapOption{imdgo.NoEviction, imdgo.MaxStaleness(MaxStaleness)}
 	case RefreshedRows:
 		return []imdgo.MapOption{imdgo.NoEviction, imdgo.TTL(rowTTL), imdgo.RefreshAfter(RowRefreshAfter)}
+	case Lasting + Awaited:
+		return []imdgo.MapOption{imdgo.NoEviction, imdgo.WaitForAll()}
+	case Lasting + BoundedRows:
+		return []imdgo.MapOption{imdgo.NoEviction, imdgo.MaxStaleness(LongMaxStaleness)}
+	case Lasting + RefreshedRows:
+		return []imdgo.MapOption{imdgo.NoEviction, imdgo.TTL(2 * time.Hour), imdgo.RefreshAfter(time.Hour)}
 	}
 	return []imdgo.MapOption{imdgo.NoEviction}
 }

@@ -29,6 +29,8 @@ const (
 	Partitions                          // a workload uses a partitioned map
 	Outages                             // a workload checks what a node does without a leader
 	LimitedLinks                        // Bandwidth
+	Commits                             // a workload is a [workload.Committer]
+	LongOutages                         // the workloads are cheap enough to run for minutes
 )
 
 // DeadTimeout is the clusters' dead member timeout. It is short, so that many runs exercise it.
@@ -74,6 +76,27 @@ type Cluster interface {
 	CutPower()
 	// SetFailpoint arms a failpoint, replacing the previous one. The zero value disarms it.
 	SetFailpoint(Failpoint)
+}
+
+// loggedCluster is a [Cluster] that records the faults of its links.
+type loggedCluster struct {
+	Cluster
+	log *workload.FaultLog
+}
+
+func (c loggedCluster) CutOneWay(from, to string) {
+	c.log.Cut(from, to)
+	c.Cluster.CutOneWay(from, to)
+}
+
+func (c loggedCluster) Heal() {
+	c.Cluster.Heal()
+	c.log.Heal()
+}
+
+func (c loggedCluster) Reset(a, b string) {
+	c.Cluster.Reset(a, b)
+	c.log.Reset(a, b)
 }
 
 // Unsupported provides no-op implementations of the optional methods of [Cluster].

@@ -21,6 +21,7 @@ const MaxDelay = 100 * time.Millisecond
 // Injector injects random faults into a cluster. It is not safe for concurrent use.
 type Injector struct {
 	cluster      Cluster
+	run          *workload.Run
 	rand         *rand.Rand
 	meanDuration time.Duration // the mean duration of a fault
 	start        time.Time
@@ -53,9 +54,10 @@ type Injector struct {
 
 // New returns an Injector whose faults last for meanDuration on average. extra holds the capabilities that
 // the workloads add to those of the cluster.
-func New(c Cluster, r *rand.Rand, meanDuration time.Duration, extra Capability) *Injector {
+func New(c Cluster, run *workload.Run, r *rand.Rand, meanDuration time.Duration, extra Capability) *Injector {
 	in := &Injector{
-		cluster:      c,
+		cluster:      loggedCluster{c, run.Faults},
+		run:          run,
 		rand:         r,
 		meanDuration: meanDuration,
 		start:        time.Now(),
@@ -97,6 +99,7 @@ func (in *Injector) logFault(name string, at time.Time) {
 func (in *Injector) Run(ctx context.Context) map[string]int {
 	for ctx.Err() == nil && len(in.faults) > 0 {
 		var repairs []func()
+		since := time.Now()
 		for range 1 + in.rand.IntN(2) {
 			f := in.faults[in.rand.IntN(len(in.faults))]
 			in.logDetails = nil
@@ -116,6 +119,7 @@ func (in *Injector) Run(ctx context.Context) map[string]int {
 		in.logDetails = nil
 		in.logFault("repaired", time.Now())
 		in.removeExtraNode()
+		in.run.Faults.Fault(since)
 		in.sleep(ctx, in.meanDuration/2)
 	}
 	if in.extraDead {
@@ -207,9 +211,15 @@ func (in *Injector) takeDown(node string, stop func(string)) (func(), bool) {
 	}, true
 }
 
+// killAfterCommit kills a node between a commit to the database and its invalidation, if a workload makes commits.
+func (in *Injector) killAfterCommit(node string) {
+	in.run.CommitBeforeKill(node)
+	in.cluster.Kill(node)
+}
+
 func (in *Injector) killAll() {
 	for _, n := range in.cluster.Names() {
-		in.cluster.Kill(n)
+		in.killAfterCommit(n)
 	}
 }
 

@@ -59,7 +59,10 @@ var all = []fault{
 		return func() {}, true
 	}},
 	{"node killed", 0, func(in *Injector) (func(), bool) { return in.takeDown(in.anyNode(), in.cluster.Kill) }},
-	{"leader killed", 0, func(in *Injector) (func(), bool) { return in.takeDown(in.leader(), in.cluster.Kill) }},
+	{"leader killed", 0, func(in *Injector) (func(), bool) { return in.takeDown(in.leader(), in.killAfterCommit) }},
+	{"node killed between a commit and Invalidate", Commits, func(in *Injector) (func(), bool) {
+		return in.takeDown(in.anyNode(), in.killAfterCommit)
+	}},
 	{"all nodes killed", Durable, func(in *Injector) (func(), bool) { return in.takeDownAll(in.killAll) }},
 	{"all memory lost", DataLoss, func(in *Injector) (func(), bool) {
 		start := time.Now()
@@ -199,6 +202,18 @@ var all = []fault{
 	{"node killed while keys are watched", Partitions, grayFailure((*Injector).crash)},
 	{"outage of one node behind slow links", Outages | Network, (*Injector).isolateSlowNode},
 	{"outage of all nodes", Outages | Network, (*Injector).isolateAll},
+	{"long outage of one node", LongOutages | Network, longOutage(func(in *Injector, node string) (func(), bool) {
+		return in.cut([]string{node})
+	})},
+	{"long outage of all nodes", LongOutages | Network, longOutage(func(in *Injector, _ string) (func(), bool) {
+		for _, node := range in.cluster.Names() {
+			in.cut([]string{node})
+		}
+		return in.cluster.Heal, true
+	})},
+	{"long outage after a commit", LongOutages, longOutage(func(in *Injector, node string) (func(), bool) {
+		return in.takeDown(node, in.killAfterCommit)
+	})},
 	{"burst of misses", LimitedLinks, (*Injector).burstOfMisses},
 	{"failpoint", 0, (*Injector).fireFailpoint},
 }

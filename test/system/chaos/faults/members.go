@@ -96,7 +96,7 @@ func (in *Injector) recoverOne() (func(), bool) {
 	}
 	for _, other := range in.cluster.Names() {
 		if other != n {
-			in.cluster.Kill(other)
+			in.killAfterCommit(other)
 			in.down[other] = true
 		}
 	}

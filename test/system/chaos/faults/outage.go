@@ -47,3 +47,24 @@ func (in *Injector) isolate(nodes ...string) (func(), bool) {
 	in.outages = append(in.outages, workload.Outage{Nodes: nodes, From: start, To: time.Now()})
 	return func() {}, true
 }
+
+// longOutage returns a fault that outlasts the minute after which GetOrLoad must reload. That ends the faults of a run,
+// so it leaves the first seconds to the others.
+func longOutage(start func(in *Injector, node string) (repair func(), ok bool)) func(*Injector) (func(), bool) {
+	return func(in *Injector) (func(), bool) {
+		if time.Since(in.start) < 8*time.Second {
+			return nil, false
+		}
+		node, ok := in.anyReady()
+		if !ok {
+			return nil, false
+		}
+		repair, ok := start(in, node)
+		if ok {
+			time.Sleep(in.randomDuration(65*time.Second, 80*time.Second))
+			repair()
+			in.recoveringNode = node // the cluster may have removed it
+		}
+		return func() {}, ok
+	}
+}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -45,8 +44,7 @@ func (s *service) Names() (all []string) {
 // incarnation returns a node's cluster ID and node ID. The cluster ID is empty if the node belongs to no
 // cluster.
 func incarnation(c *imdgo.Cache) (cluster, id string) {
-	cluster, _, _ = strings.Cut(c.Bookmark().String(), "-")
-	return strings.TrimLeft(cluster, "0"), c.Stats().NodeID
+	return call.ClusterOf(c), c.Stats().NodeID
 }
 
 // Do implements [workload.Cluster]. A service can lose all entries and bootstrap a new cluster, so Do
@@ -87,6 +85,26 @@ func (s *service) Do(name string, req *call.Call) (result call.Result, ok bool) 
 	default:
 		return result, false
 	}
+	return result, true
+}
+
+// acrossClusters is a service that uses the same keys in each of its clusters, like a real application.
+type acrossClusters struct{ *service }
+
+// Do implements [workload.Cluster].
+func (s acrossClusters) Do(name string, req *call.Call) (result call.Result, ok bool) {
+	i := slices.IndexFunc(s.nodes, func(n *node) bool { return n.name == name })
+	n := s.nodes[i]
+	s.mu.Lock()
+	running := n.cache != nil
+	caller := n.caller
+	number := n.number
+	s.mu.Unlock()
+	if !running {
+		return result, false
+	}
+	result = caller.Do(req)
+	result.Process = number
 	return result, true
 }
 

@@ -30,8 +30,8 @@ type Config struct {
 	Log       slog.Handler
 }
 
-// Workloads lists the workloads that can run in a history. They check each key independently, and can therefore
-// tolerate a service that loses all entries and starts over.
+// Workloads lists the workloads that run in every history. They check each key independently, and can therefore
+// tolerate a service that loses all entries and starts over. So does any [workload.Committer].
 var Workloads = []string{"registers", "counters"}
 
 // Result is the outcome of a history.
@@ -40,8 +40,9 @@ type Result struct {
 	Kinds     map[string]int // the number of events, by kind
 	Events    []int          // the numbers of the events that ran
 	Calls     int64
-	Unchecked int      // see workload.Run.Unchecked
-	Trace     []uint64 // see workload.Run.Trace
+	Unchecked int            // see workload.Run.Unchecked
+	Judged    map[string]int // see workload.Run.Judged
+	Trace     []uint64       // see workload.Run.Trace
 	Violation *workload.Violation
 }
 
@@ -64,16 +65,21 @@ func Run(cfg Config) (r Result, check func(*Result)) {
 	var clients sync.WaitGroup
 	var all []*workload.Recorder
 	var runs []*workload.Run
+	r.Judged = map[string]int{}
 	for i, s := range w.services {
-		run := &workload.Run{
-			Cluster:   s,
-			Pace:      3 * time.Second,
-			Seed:      cfg.Seed + uint64(i),
-			Start:     w.start,
-			InProcess: true,
+		newRun := func(c workload.Cluster, pace time.Duration) *workload.Run {
+			return &workload.Run{Cluster: c, Pace: pace, Seed: cfg.Seed + uint64(i), Start: w.start, InProcess: true,
+				Faults: w.faults, Judged: r.Judged}
 		}
-		runs = append(runs, run)
+		perCluster := newRun(s, 3*time.Second)
+		s.commits = newRun(acrossClusters{s}, 500*time.Millisecond)
+		runs = append(runs, perCluster, s.commits)
 		for _, name := range cfg.Workloads {
+			run := perCluster
+			if workload.Commits(name) {
+				run = s.commits
+				s.hasCommits = true
+			}
 			recorder := run.Add(workload.All[name]())
 			all = append(all, recorder)
 			clients.Go(func() { recorder.RunClients(ctx) })
@@ -121,6 +127,7 @@ func Run(cfg Config) (r Result, check func(*Result)) {
 }
 
 func newWorld(cfg Config) *world {
+	start := time.Now()
 	return &world{
 		network:        imdgotest.NewNet(),
 		clock:          imdgotest.NewClock(),
@@ -129,7 +136,8 @@ func newWorld(cfg Config) *world {
 		autoscaled:     isAutoscaled(cfg.Seed),
 		dir:            cfg.Dir,
 		log:            cfg.Log,
-		start:          time.Now(),
+		start:          start,
+		faults:         workload.NewFaultLog(start),
 		stepLogged:     make(chan string),
 		blackholed:     map[netip.Addr]bool{},
 		owners:         map[string]*service{},
@@ -163,7 +171,9 @@ func (p *planner) run(only []int) (numbers []int, kinds map[string]int) {
 			}
 			p.logf("%s", e.text)
 			numbers = append(numbers, i+1)
+			since := time.Now()
 			e.do()
+			p.faults.Fault(since)
 			last = time.Now()
 		}
 		p.await(e.pause, e.steps)

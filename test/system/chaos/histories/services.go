@@ -1,6 +1,8 @@
 package histories
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -16,6 +18,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
 )
 
 // world holds all services, their network and their DNS server.
@@ -27,7 +30,8 @@ type world struct {
 	dir           string // for the data directories
 	log           slog.Handler
 	start         time.Time
-	closing       sync.WaitGroup // killed processes that are still closing
+	faults        *workload.FaultLog // owned by the goroutine that runs the events
+	closing       sync.WaitGroup     // killed processes that are still closing
 	seed          uint64
 	autoscaled    bool                   // the only service is autoscaled; see isAutoscaled
 	latency       time.Duration          // one-way latency of the slowest link
@@ -81,6 +85,9 @@ type service struct {
 	firstName       byte   // the one-letter name of the first member
 	numMembers      int    // the number of members created
 	losses                 // guarded by mu
+
+	commits    *workload.Run // the run of the workloads that commit to a database
+	hasCommits bool          // there is such a workload
 
 	unlisted  atomic.Pointer[span] // see recordUnlistedCluster
 	falseSeed atomic.Pointer[span] // see recordFalseSeed
@@ -217,9 +224,10 @@ func (n *node) takeCache() (cache *imdgo.Cache) {
 	return cache
 }
 
-// crash kills a node's process. If the whole machine fails, connection attempts time out instead of being
-// refused.
+// crash kills a node's process, between a commit and its invalidation. If the whole machine fails, connection attempts
+// time out instead of being refused.
 func (n *node) crash(wholeMachine bool) {
+	n.commits.CommitBeforeKill(n.name)
 	cache := n.takeCache()
 	if cache == nil {
 		return
@@ -243,7 +251,9 @@ func (s *service) stopAll(nodes []*node) {
 		if cache := n.takeCache(); cache != nil {
 			stopped = append(stopped, n)
 			closing.Go(func() {
-				if err := cache.Close(); err != nil {
+				err := cache.Close()
+				// Pending invalidations and last replicas can make Close time out.
+				if err != nil && (!s.hasCommits || !errors.Is(err, context.DeadlineExceeded)) {
 					panic(fmt.Sprintf("closing %s: %v", n.name, err))
 				}
 			})
@@ -284,6 +294,7 @@ func (w *world) publishDNS() {
 // may have changed.
 func (w *world) applyCuts() {
 	w.network.Heal()
+	w.faults.Heal()
 	for addr := range w.blackholed {
 		w.network.Isolate(addr.String())
 	}
@@ -292,6 +303,7 @@ func (w *world) applyCuts() {
 			if from.addr.IsValid() && to.addr.IsValid() &&
 				slices.ContainsFunc(w.cuts, func(cut func(from, to *node) bool) bool { return cut(from, to) }) {
 				w.network.CutOneWay(from.addr.String(), to.addr.String())
+				w.faults.Cut(from.name, to.name)
 			}
 		}
 	}

@@ -48,9 +48,25 @@ var All = map[string]func() Workload{
 	"updates":       func() Workload { return &updates{} },
 	"idle":          func() Workload { return &idle{} },
 	Restarts:        func() Workload { return &restarts{} },
+	Freshness:       func() Workload { return &freshness{} },
 }
 
-// Restarts names the only workload that tolerates the loss of all entries.
+// Freshness names the workload that checks the guarantee against stale values.
+const Freshness = "freshness"
+
+// Committer is a workload that checks what happens if a process dies between a commit and its invalidation.
+type Committer interface {
+	// CommitBeforeKill changes a row of the database on behalf of a node, which is about to be killed.
+	CommitBeforeKill(c *Client, node string)
+}
+
+// Commits reports whether the named workload is a [Committer].
+func Commits(name string) bool {
+	_, ok := All[name]().(Committer)
+	return ok
+}
+
+// Restarts names the workload that checks the loss of all entries.
 const Restarts = "restarts"
 
 // Cluster makes the calls of clients.
@@ -125,6 +141,8 @@ func (e *Event) String() string {
 	switch {
 	case e.Result.Error != "":
 		fmt.Fprintf(&b, ": %s", e.Result.Error)
+	case e.Call.Kind == call.Probe || e.Call.Kind == call.Commit:
+		fmt.Fprintf(&b, " in cluster %s, %+v", e.cluster(), e.Result.Member)
 	case e.Call.Kind == call.Bookmark:
 		fmt.Fprintf(&b, " %s", e.Result.Bookmark)
 	case e.Call.Kind == call.Watch:
@@ -135,7 +153,7 @@ func (e *Event) String() string {
 		fmt.Fprintf(&b, ", %d pending", e.Result.Pending)
 	case e.Call.Kind == call.Snapshot || e.Call.Kind == call.LoadMany || e.Call.Kind == call.GetMany:
 		fmt.Fprintf(&b, " %v", e.Result.Values)
-	case e.Call.Kind == call.Read || e.Call.Kind == call.Load:
+	case e.Call.Kind == call.Read || e.Call.Kind == call.Load || e.Call.Kind == call.Get:
 		fmt.Fprintf(&b, " %d, version %d", e.Result.Value, e.Result.Version)
 	case e.Call.Kind >= call.SetIfAbsent:
 		fmt.Fprintf(&b, " %v, version %d", e.Result.Stored, e.Result.Version)
@@ -173,6 +191,8 @@ type Run struct {
 	DataLosses []DataLoss
 	// Outages lists the periods in which nodes are known to have had no leader.
 	Outages []Outage
+	// Faults records the faults.
+	Faults *FaultLog
 	// Seed seeds the clients' random choices.
 	Seed uint64
 	// Start is when the run started.
@@ -180,7 +200,11 @@ type Run struct {
 
 	// Unchecked counts the keys of the registers workload whose linearizability check timed out.
 	Unchecked int
+	// Judged counts the reads that the guarantee against stale values was applied to, and those that one of its
+	// conditions excused. It shows that those checks are not vacuous.
+	Judged map[string]int
 
+	committers   []*Client    // a client of each workload that is a Committer
 	seq          atomic.Int64 // the last Event.StartSeq or Event.EndSeq assigned
 	lastClientID atomic.Int64
 	calls        atomic.Int64
@@ -196,6 +220,21 @@ type DataLoss struct{ From, To time.Time }
 type Outage struct {
 	Nodes    []string
 	From, To time.Time
+}
+
+// CommitBeforeKill makes each [Committer] commit on a node, which the caller must kill next. It is not safe for
+// concurrent use.
+func (r *Run) CommitBeforeKill(node string) {
+	for _, c := range r.committers {
+		c.recorder.Workload.(Committer).CommitBeforeKill(c, node)
+	}
+}
+
+func (r *Run) count(verdict string) {
+	if r.Judged == nil {
+		r.Judged = map[string]int{}
+	}
+	r.Judged[verdict]++
 }
 
 // Calls returns the number of calls so far.
@@ -231,7 +270,13 @@ type Recorder struct {
 }
 
 // Add adds a workload to a run.
-func (r *Run) Add(w Workload) *Recorder { return &Recorder{Workload: w, run: r} }
+func (r *Run) Add(w Workload) *Recorder {
+	recorder := &Recorder{Workload: w, run: r}
+	if _, ok := w.(Committer); ok {
+		r.committers = append(r.committers, recorder.client(context.Background()))
+	}
+	return recorder
+}
 
 // RunClients runs all clients until ctx is done.
 func (w *Recorder) RunClients(ctx context.Context) {
@@ -289,6 +334,15 @@ func (c *Client) upTo(d time.Duration) time.Duration { return time.Duration(c.In
 func (c *Client) AnyNode() string {
 	names := c.recorder.run.Cluster.Names()
 	return names[c.IntN(len(names))]
+}
+
+// onAll calls f concurrently for each node, and waits.
+func (c *Client) onAll(f func(node string)) {
+	var all sync.WaitGroup
+	for _, node := range c.recorder.run.Cluster.Names() {
+		all.Go(func() { f(node) })
+	}
+	all.Wait()
 }
 
 // finalTimeout is the timeout of the final calls, which run once all nodes are ready. No other call uses

@@ -1,0 +1,70 @@
+package workload
+
+import (
+	"math"
+	"slices"
+	"time"
+)
+
+// FaultLog records what the harness did to a cluster, for the checkers of guarantees that only a healthy cluster
+// gives. It is not safe for concurrent use.
+type FaultLog struct {
+	start  time.Time
+	cuts   []cut
+	faults []period
+}
+
+// period is an interval, relative to the start of the run.
+type period struct{ from, to time.Duration }
+
+// forever is the end of a period that has not ended.
+const forever = time.Duration(math.MaxInt64)
+
+func (p period) overlaps(q period) bool { return p.from <= q.to && q.from <= p.to }
+
+// cut is a period in which the link between two nodes did not work, in at least one direction.
+type cut struct {
+	period
+	a, b string
+}
+
+// NewFaultLog returns an empty log for a run that began at start.
+func NewFaultLog(start time.Time) *FaultLog { return &FaultLog{start: start} }
+
+// Cut records that a link is cut until the next call of Heal.
+func (l *FaultLog) Cut(a, b string) {
+	l.cuts = append(l.cuts, cut{period{time.Since(l.start), forever}, a, b})
+}
+
+// Heal records that all links work again.
+func (l *FaultLog) Heal() {
+	now := time.Since(l.start)
+	for i := range l.cuts {
+		l.cuts[i].to = min(l.cuts[i].to, now)
+	}
+}
+
+// Reset records that the connections between two nodes were reset.
+func (l *FaultLog) Reset(a, b string) {
+	now := time.Since(l.start)
+	l.cuts = append(l.cuts, cut{period{now, now}, a, b})
+}
+
+// Fault records that a fault of any kind was active from the given time until now.
+func (l *FaultLog) Fault(from time.Time) {
+	l.faults = append(l.faults, period{from.Sub(l.start), time.Since(l.start)})
+}
+
+// wasCut reports whether the link between two nodes was cut during p.
+func (l *FaultLog) wasCut(a, b string, p period) bool {
+	return slices.ContainsFunc(l.cuts, func(c cut) bool {
+		isLink := (c.a == a && c.b == b) || (c.a == b && c.b == a)
+		return isLink && c.overlaps(p)
+	})
+}
+
+// wasQuiet reports whether no fault was active during p.
+func (l *FaultLog) wasQuiet(p period) bool {
+	isCut := func(c cut) bool { return c.overlaps(p) }
+	return !slices.ContainsFunc(l.faults, p.overlaps) && !slices.ContainsFunc(l.cuts, isCut)
+}

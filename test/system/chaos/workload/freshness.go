@@ -1,0 +1,330 @@
+package workload
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// freshness checks the guarantee against stale values. Its maps have no TTL, or one that outlasts the run. Each of
+// its rows changes once, so no later invalidation makes up for one that is lost.
+//
+// healthy.go checks that no healthy node serves the old value once an invalidation has returned. minute.go checks
+// that no node loads it a minute after the commit, whatever became of the invalidation. The conditions of both are
+// judged from the [FaultLog], and from probes: linearizable reads that also report the node's cluster.
+//
+// The workload tolerates the loss of all entries, and a split brain.
+type freshness struct {
+	aside bool // read through an Aside instead of GetOrLoad
+
+	mu        sync.Mutex // guards the fields below
+	rows      int        // the number of rows created
+	unchanged []mapKey   // the entries whose rows have yet to change, oldest first
+	changed   []*Event   // the commits
+	unaudited []*Event   // the commits whose minute has not passed
+}
+
+const (
+	// probeMap is the map that a probe reads, unless it tests a partition.
+	probeMap = call.Lasting + "probes"
+	// probeTimeout is how long a probe may take, and probeInterval the pause between periodic probes.
+	probeTimeout, probeInterval = 500 * time.Millisecond, 500 * time.Millisecond
+	// patientTimeout is a timeout that does not end the wait of an invalidation.
+	patientTimeout = 2 * time.Second
+	// maxSlowQuery is the duration of the slowest queries. They can span the replacement of a process, but are
+	// shorter than WithTimeout.
+	maxSlowQuery = 8 * time.Second
+	// clearedMaps is the number of maps for InvalidateAll, which would mask the losses of other invalidations.
+	clearedMaps = 4
+	// cleared is part of the names of those maps.
+	cleared = "cleared "
+)
+
+// Clients implements [Workload].
+func (w *freshness) Clients() []func(*Client) {
+	probe := func(c *Client) {
+		for c.pause(probeInterval) {
+			probeAll(c, probeOf(mapKey{}))
+		}
+	}
+	audit := func(c *Client) {
+		for c.pause(time.Second) {
+			w.audit(c)
+		}
+	}
+	return []func(*Client){w.write, probe, audit}
+}
+
+// maps returns the names of the maps of a run. Few runs have partitioned maps, which are slow, or maps that may be
+// stale for more than a minute.
+func (w *freshness) maps(c *Client) []string {
+	run := c.recorder.run
+	r := rand.New(rand.NewPCG(run.Seed, 0))
+	prefix := call.Lasting
+	if w.aside {
+		prefix += call.Aside
+	}
+	names := []string{prefix + call.Rows, call.Tagged + prefix + call.Rows,
+		fmt.Sprint(prefix, cleared, c.IntN(clearedMaps), " ", call.Rows)}
+	if w.aside {
+		return names
+	}
+	names = append(names, prefix+call.RefreshedRows)
+	if r.IntN(4) == 0 {
+		names = append(names, withPrefix(call.Partitioned, names)...)
+	}
+	if r.IntN(4) == 0 && run.InProcess {
+		names = append(names, prefix+call.Pages, call.Tagged+prefix+call.Pages, prefix+call.BoundedRows)
+	}
+	return names
+}
+
+// write adds rows, and changes most of them.
+func (w *freshness) write(c *Client) {
+	var loads sync.WaitGroup
+	defer loads.Wait()
+	for c.Next() && c.pause(c.upTo(300*time.Millisecond)) {
+		w.addRow(c, &loads)
+		switch n := c.IntN(8); {
+		case n < 5:
+			w.change(c, &loads)
+		case n == 5 && !w.aside:
+			w.set(c)
+		}
+	}
+}
+
+// newKey returns a key that no other workload uses, not even as a tag.
+func (w *freshness) newKey() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.rows++
+	if w.aside {
+		return fmt.Sprint("a", w.rows)
+	}
+	return fmt.Sprint("r", w.rows)
+}
+
+// addRow adds a row. All nodes load it, or one starts a slow load, or none does.
+func (w *freshness) addRow(c *Client, loads *sync.WaitGroup) {
+	maps := w.maps(c)
+	entry := mapKey{maps[c.IntN(len(maps))], w.newKey()}
+	req := loadOf(c, entry)
+	switch c.IntN(4) {
+	case 0:
+	case 1:
+		node := c.AnyNode()
+		req.Delay = c.upTo(maxSlowQuery)
+		req.Timeout += req.Delay
+		loads.Go(func() { c.Do(node, req) })
+	default:
+		c.onAll(func(node string) { c.Do(node, req) })
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.unchanged = append(w.unchanged, entry)
+}
+
+// loadOf returns a call that loads an entry with a fast query.
+func loadOf(c *Client, entry mapKey) call.Call {
+	req := call.Call{Kind: call.Load, Map: entry.mapName, Keys: []string{entry.key}, Delay: c.upTo(maxQueryTime),
+		Timeout: patientTimeout}
+	if c.IntN(4) == 0 && !call.IsAside(req.Map) {
+		req.Kind = call.LoadMany
+	}
+	return req
+}
+
+// takeUnchanged picks an entry whose row is to change. It prefers the newest, whose load may still be running.
+func (w *freshness) takeUnchanged(c *Client) (entry mapKey, ok bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	n := len(w.unchanged)
+	if n == 0 {
+		return entry, false
+	}
+	i := min(c.IntN(2*n), n-1)
+	entry = w.unchanged[i]
+	w.unchanged = slices.Delete(w.unchanged, i, i+1)
+	return entry, true
+}
+
+// commit changes the row of an entry on behalf of a node's process. It returns nil if the node is not running.
+func (w *freshness) commit(c *Client, node string, entry mapKey) *Event {
+	e := c.Do(node, call.Call{Kind: call.Commit, Map: entry.mapName, Keys: []string{entry.key},
+		Value: call.DatabaseVersion(), Timeout: patientTimeout})
+	if e == nil || e.Result.Outcome != call.Done {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.changed = append(w.changed, e)
+	w.unaudited = append(w.unaudited, e)
+	return e
+}
+
+// CommitBeforeKill implements [Committer].
+func (w *freshness) CommitBeforeKill(c *Client, node string) {
+	entry, ok := w.takeUnchanged(c)
+	if ok {
+		w.commit(c, node, entry)
+	}
+}
+
+// change changes a row while some nodes load it, and invalidates its entry. All nodes then look it up.
+func (w *freshness) change(c *Client, loads *sync.WaitGroup) {
+	entry, ok := w.takeUnchanged(c)
+	if !ok {
+		return
+	}
+	probe := probeOf(entry)
+	slowest := probeAll(c, probe)
+	for range c.IntN(4) {
+		node := c.AnyNode()
+		req := loadOf(c, entry)
+		loads.Go(func() { c.Do(node, req) })
+	}
+	time.Sleep(time.Microsecond + c.upTo(maxQueryTime/3))
+	commit := w.commit(c, c.AnyNode(), entry)
+	if commit == nil {
+		return
+	}
+	if source, ok := call.SourceOf(entry.mapName); ok {
+		c.Do(commit.Node, invalidationOf(c, commit, source))
+	}
+	c.Do(commit.Node, invalidationOf(c, commit, entry.mapName))
+	lookup := loadOf(c, entry)
+	if call.IsPartitioned(entry.mapName) {
+		time.Sleep(partitionLag + slowest)
+	} else if !w.aside {
+		lookup.Kind = []call.Kind{lookup.Kind, lookup.Kind, call.Get, call.GetMany, call.Read}[c.IntN(5)]
+	}
+	c.onAll(func(node string) {
+		c.Do(node, lookup)
+		c.Do(node, probe)
+	})
+	time.Sleep(partitionLag + slowest)
+	c.onAll(func(node string) { c.Do(node, lookup) })
+}
+
+// invalidationOf returns a call that invalidates the key of a commit in the named map.
+func invalidationOf(c *Client, commit *Event, name string) call.Call {
+	req := call.Call{Kind: call.Invalidate, Keys: commit.Call.Keys}
+	switch {
+	case strings.Contains(name, cleared):
+		req.Kind = call.InvalidateAll
+	case strings.Contains(name, call.Tagged) && c.IntN(4) != 0:
+		req = byTags(c, name, req.Keys)
+	}
+	req.Map = name
+	req.Value = commit.Call.Value
+	req.Canceled = c.IntN(8) == 0
+	req.Timeout = patientTimeout
+	return req
+}
+
+// set writes to a map with WaitForAll. All nodes then call Get.
+func (w *freshness) set(c *Client) {
+	probe := probeOf(mapKey{})
+	probeAll(c, probe)
+	req := call.Call{Kind: call.Set, Map: call.Lasting + call.Awaited, Keys: []string{w.newKey()}, Value: 1,
+		Timeout: patientTimeout}
+	c.Do(c.AnyNode(), req)
+	c.onAll(func(node string) {
+		c.Do(node, call.Call{Kind: call.Get, Map: req.Map, Keys: req.Keys, Timeout: patientTimeout})
+		c.Do(node, probe)
+	})
+}
+
+// probeOf returns a probe of the Raft group that holds an entry.
+func probeOf(entry mapKey) call.Call {
+	if !call.IsPartitioned(entry.mapName) {
+		entry = mapKey{probeMap, "0"}
+	}
+	return call.Call{Kind: call.Probe, Map: entry.mapName, Keys: []string{entry.key}, Consistency: linearizable,
+		Timeout: probeTimeout}
+}
+
+// probeAll probes all nodes, and returns how long that took.
+func probeAll(c *Client, probe call.Call) time.Duration {
+	start := time.Now()
+	c.onAll(func(node string) { c.Do(node, probe) })
+	return time.Since(start)
+}
+
+// audit loads the entries whose minute has just passed, on all nodes. It also loads a few others, because a reload
+// that comes too early can make an old value look new.
+func (w *freshness) audit(c *Client) {
+	due, sample := w.takeDue(c)
+	var loads sync.WaitGroup
+	defer loads.Wait()
+	for _, commit := range due {
+		req := loadOf(c, entryOf(commit))
+		loads.Go(func() { c.onAll(func(node string) { c.Do(node, req) }) })
+	}
+	for _, commit := range sample {
+		node := c.AnyNode()
+		req := loadOf(c, entryOf(commit))
+		loads.Go(func() { c.Do(node, req) })
+	}
+}
+
+// takeDue returns the commits whose minute has passed since the last call, and a sample of all commits.
+func (w *freshness) takeDue(c *Client) (due, sample []*Event) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Since(c.recorder.run.Start)
+	isDue := func(commit *Event) bool { return commit.To+maxStaleTime(commit.Call.Map, maxQueryTime) <= now }
+	due = only(w.unaudited, isDue)
+	w.unaudited = slices.DeleteFunc(w.unaudited, isDue)
+	for range min(3, len(w.changed)) {
+		sample = append(sample, w.changed[c.IntN(len(w.changed))])
+	}
+	return due, sample
+}
+
+func entryOf(e *Event) mapKey { return mapKey{e.Call.Map, e.Call.Keys[0]} }
+
+// Finish keeps auditing until every process has been a member for a minute, and then loads all entries on all nodes.
+// Only one real run in four takes that time.
+func (w *freshness) Finish(c *Client) {
+	run := c.recorder.run
+	if !run.InProcess && run.Seed%4 != 0 {
+		return
+	}
+	var longest time.Duration
+	for _, commit := range w.changed {
+		longest = max(longest, maxStaleTime(commit.Call.Map, maxQueryTime))
+	}
+	probeAll(c, probeOf(mapKey{}))
+	for start := time.Now(); time.Since(start) < longest; time.Sleep(time.Second) {
+		w.audit(c)
+	}
+	w.unaudited = slices.Clone(w.changed)
+	w.audit(c)
+}
+
+// Check implements [Workload].
+func (w *freshness) Check(run *Run, calls []*Event) *Violation {
+	p := probesOf(calls)
+	return cmp.Or(checkHealthyReads(run, calls, p), checkMinute(run, calls, p))
+}
+
+// valueOf returns the value that a lookup of one key has returned. It reports false for a miss, an error, and any
+// other call.
+func valueOf(e *Event) (value int64, found bool) {
+	switch {
+	case e.Result.Outcome != call.Done:
+	case e.Call.Kind == call.Load, e.Call.Kind == call.Read, e.Call.Kind == call.Get:
+		return e.Result.Value, true
+	case e.Call.Kind == call.LoadMany, e.Call.Kind == call.GetMany:
+		value, found = e.Result.Values[e.Call.Keys[0]]
+	}
+	return value, found
+}

@@ -1,0 +1,166 @@
+package workload
+
+import (
+	"cmp"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// changeHistory is a history in which node a changes one row from version 4 to 5, at 10 s. Node l is the leader of
+// cluster c1. Its times are in milliseconds.
+type changeHistory struct {
+	history
+	run    *Run
+	entry  mapKey
+	commit *Event
+}
+
+func newChangeHistory(mapName string) *changeHistory {
+	h := &changeHistory{run: &Run{InProcess: true, Faults: &FaultLog{}}, entry: mapKey{mapName, "0"}}
+	h.commit = h.call("a", 10_000, 10_000, call.Call{Kind: call.Commit, Value: 5})
+	return h
+}
+
+func (h *changeHistory) call(node string, from, to int64, req call.Call) *Event {
+	if req.Map == "" {
+		req.Map = h.entry.mapName
+		req.Keys = oneKey
+	}
+	req.Timeout = patientTimeout
+	member := call.Member{ID: node, Leader: "l", Readable: true, Members: []string{"a", "b", "l"}}
+	e := h.add(node, from, to, req, call.Result{Value: 4, Member: member, Clusters: [2]string{"c1", "c1"}})
+	e.Client = 0
+	e.From /= 1000
+	e.To /= 1000
+	return e
+}
+
+func (h *changeHistory) probe(node string, at int64) *Event {
+	return h.call(node, at, at+1, probeOf(h.entry))
+}
+
+func (h *changeHistory) expect(t *testing.T, name, want string) {
+	t.Helper()
+	slices.SortStableFunc(h.history, func(a, b *Event) int { return cmp.Compare(a.StartSeq, b.StartSeq) })
+	expect(t, name, &freshness{}, h.run, h.history, want)
+}
+
+func inCluster(cluster string, e *Event) { e.Result.Clusters = [2]string{cluster, cluster} }
+
+// The invalidation returns at 10.01 s. Node b then reads the old value. All nodes are probed before and afterwards.
+func TestHealthyNodesServeNoOldValue(t *testing.T) {
+	const rows, partitioned, stale = call.Lasting + call.Rows, call.Partitioned + call.Lasting + call.Rows, "healthy"
+	const ms = time.Millisecond
+	type calls struct {
+		write, read   *Event
+		before, after map[string]*Event
+		faults        *FaultLog
+	}
+	cutting := func(a, b string, from, to time.Duration) func(calls) {
+		return func(c calls) { c.faults.cuts = []cut{{period{from * ms, to * ms}, a, b}} }
+	}
+	failingProbe := func(node string) func(calls) {
+		return func(c calls) { c.before[node].Result.Outcome = call.Rejected }
+	}
+	fault := func(c calls) { c.faults.faults = []period{{0, forever}} }
+	for name, c := range map[string]struct {
+		mapName       string
+		readAt        int64
+		change        func(calls)
+		wantViolation string
+	}{
+		"all are healthy":               {rows, 10_011, func(calls) {}, stale},
+		"the new value":                 {rows, 10_011, func(c calls) { c.read.Result.Value = 5 }, ""},
+		"during the invalidation":       {rows, 10_005, func(calls) {}, ""},
+		"a canceled context":            {rows, 10_011, func(c calls) { c.write.Call.Canceled = true }, ""},
+		"the reader had not caught up":  {rows, 10_011, failingProbe("b"), ""},
+		"the caller had no leader":      {rows, 10_011, failingProbe("a"), ""},
+		"the reader takes a second":     {rows, 10_011, func(c calls) { c.after["b"].To += time.Second }, ""},
+		"a third node takes a second":   {rows, 10_011, func(c calls) { c.after["l"].To += time.Second }, stale},
+		"the reader is cut off":         {rows, 10_011, cutting("l", "b", 10_005, 10_006), ""},
+		"the reader was cut off":        {rows, 10_011, cutting("l", "b", 0, 9_000), stale},
+		"a link between followers":      {rows, 10_011, cutting("a", "b", 0, 20_000), stale},
+		"any other fault":               {rows, 10_011, fault, stale},
+		"a split brain":                 {rows, 10_011, func(c calls) { inCluster("c2", c.read) }, ""},
+		"a partition lags":              {partitioned, 10_020, func(calls) {}, ""},
+		"a partition lags for too long": {partitioned, 10_050, func(calls) {}, stale},
+		"a fault prolongs the lag":      {partitioned, 10_050, fault, ""},
+		"but not beyond the probes":     {partitioned, 10_200, fault, stale},
+		"WaitForAll": {rows, 10_011, func(c calls) {
+			c.write.Call.Kind = call.Set
+			c.read.Result.Outcome = call.Absent
+		}, stale},
+	} {
+		h := newChangeHistory(c.mapName)
+		all := calls{before: map[string]*Event{}, after: map[string]*Event{}, faults: h.run.Faults}
+		all.write = h.call("a", 10_001, 10_010, call.Call{Kind: call.Invalidate, Value: 5})
+		all.read = h.call("b", c.readAt, c.readAt, call.Call{Kind: call.Load})
+		for _, node := range []string{"a", "b", "l"} {
+			all.before[node] = h.probe(node, 9_990)
+			all.after[node] = h.probe(node, 10_100)
+		}
+		c.change(all)
+		h.expect(t, name, c.wantViolation)
+	}
+}
+
+// Nothing is invalidated, and node b loads the old value.
+func TestOldValuesLastAMinute(t *testing.T) {
+	const stale = "more than a minute"
+	type change func(h *changeHistory, read *Event)
+	nothing := func(*changeHistory, *Event) {}
+	slowLoad := func(h *changeHistory, _ *Event) {
+		h.call("l", 9_000, 14_000, call.Call{Kind: call.Load, Delay: 5 * time.Second})
+	}
+	slowRead := func(_ *changeHistory, read *Event) { read.To += patientTimeout / 2 }
+	get := func(_ *changeHistory, read *Event) { read.Call.Kind = call.Get }
+	noCluster := func(_ *changeHistory, read *Event) { inCluster("", read) }
+	neverJoins := func(h *changeHistory, _ *Event) { h.commit.Result.Member.Readable = false }
+	joinsAt30s := func(h *changeHistory, read *Event) {
+		neverJoins(h, read)
+		h.probe("a", 30_000)
+	}
+	removedAt := func(at int64) change {
+		return func(h *changeHistory, _ *Event) { h.probe("l", at).Result.Member.Members = []string{"b", "l"} }
+	}
+	otherClusterSince := func(at int64) change {
+		return func(h *changeHistory, read *Event) {
+			inCluster("c2", h.probe("b", at))
+			inCluster("c2", read)
+		}
+	}
+	for name, c := range map[string]struct {
+		mapName       string
+		readAt        int64
+		change        change
+		wantViolation string
+	}{
+		"within the minute":           {call.Rows, 69_999, nothing, ""},
+		"after the minute":            {call.Rows, 70_000, nothing, stale},
+		"Get":                         {call.Rows, 99_000, get, ""},
+		"a slow load adds its time":   {call.Rows, 74_999, slowLoad, ""},
+		"but no more":                 {call.Rows, 75_000, slowLoad, stale},
+		"a page has two minutes":      {call.Pages, 129_999, nothing, ""},
+		"a page after two minutes":    {call.Pages, 130_000, nothing, stale},
+		"within MaxStaleness":         {call.BoundedRows, 99_999, nothing, ""},
+		"beyond MaxStaleness":         {call.BoundedRows, 100_000, nothing, stale},
+		"RefreshAfter":                {call.RefreshedRows, 70_000, nothing, stale},
+		"RefreshAfter, a slow reload": {call.RefreshedRows, 70_000, slowRead, ""},
+		"any other slow reload":       {call.Rows, 70_000, slowRead, stale},
+		"the writer never joins":      {call.Rows, 200_000, neverJoins, ""},
+		"the writer has just joined":  {call.Rows, 90_000, joinsAt30s, ""},
+		"it joined a minute ago":      {call.Rows, 90_001, joinsAt30s, stale},
+		"it had been removed":         {call.Rows, 70_000, removedAt(9_000), ""},
+		"it is removed later":         {call.Rows, 70_000, removedAt(14_000), stale},
+		"a split brain":               {call.Rows, 70_000, otherClusterSince(9_000), ""},
+		"a recovery after the commit": {call.Rows, 70_000, otherClusterSince(20_000), stale},
+		"the reader has no cluster":   {call.Rows, 70_000, noCluster, stale},
+	} {
+		h := newChangeHistory(call.Lasting + c.mapName)
+		c.change(h, h.call("b", c.readAt, c.readAt, call.Call{Kind: call.Load}))
+		h.expect(t, name, c.wantViolation)
+	}
+}

@@ -1,0 +1,130 @@
+package workload
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// This file checks the first sentence of the guarantee: in a healthy cluster, no instance serves the old value once an
+// invalidation returns. A write to a map with WaitForAll is checked in the same way.
+
+const (
+	// maxApplyTime is how long a healthy node may take to apply a removal.
+	maxApplyTime = time.Second
+	// partitionLag is how long a partitioned map may lag, in addition to the duration of a probe.
+	partitionLag = 20 * time.Millisecond
+)
+
+// The outcomes of checkHealthyReads; see [Run.Judged].
+const (
+	JudgedHealthy      = "judged after a healthy invalidation"
+	JudgedAwaited      = "judged after a healthy write with WaitForAll"
+	excusedCanceled    = "excused by a canceled context"
+	excusedUnhealthy   = "excused by an unhealthy caller or reader"
+	excusedPartitioned = "excused by the lag of a partition"
+)
+
+// checkHealthyReads checks each lookup against the invalidation or write of its entry, if that had returned.
+func checkHealthyReads(run *Run, calls []*Event, p *probes) *Violation {
+	commits := map[int]*Event{} // the latest of each client
+	writes := map[mapKey]*Event{}
+	for _, e := range calls {
+		switch {
+		case e.Call.Kind == call.Commit:
+			commits[e.Client] = e
+		case e.Call.Kind == call.Set:
+			writes[entryOf(e)] = e
+		case isInvalidation(e):
+			commit := commits[e.Client]
+			if e.Call.Map == commit.Call.Map && e.process() == commit.process() {
+				writes[entryOf(commit)] = e
+			}
+		case e.Call.Kind != call.Probe:
+			if v := checkHealthyRead(run, p, writes[entryOf(e)], e); v != nil {
+				return v
+			}
+		}
+	}
+	return nil
+}
+
+// checkHealthyRead checks one lookup. write may be nil.
+func checkHealthyRead(run *Run, p *probes, write, read *Event) *Violation {
+	if write == nil || write.Result.Outcome != call.Done || read.StartSeq < write.EndSeq {
+		return nil
+	}
+	verdict := judgeHealth(run, p, write, read)
+	if read.process() != write.process() && read.From < write.To+partitionLag+probeTimeout {
+		run.count(verdict) // other reads would hardly notice a missing wait
+	}
+	value, found := valueOf(read)
+	isStale := found && value < write.Call.Value
+	isMissing := !found && write.Call.Kind == call.Set && read.Result.Outcome == call.Absent
+	isJudged := verdict == JudgedHealthy || verdict == JudgedAwaited
+	if !isJudged || (!isStale && !isMissing) {
+		return nil
+	}
+	before, after := p.around(read.process(), write, entryOf(read))
+	return violation(fmt.Sprintf("%v returned the old value after %v had returned in a healthy cluster (map %s)",
+		read.Call.Kind, write.Call.Kind, read.Call.Map), before, write, read, after)
+}
+
+// judgeHealth returns whether a read must reflect a write, or else why not.
+func judgeHealth(run *Run, p *probes, write, read *Event) string {
+	entry := entryOf(read)
+	isHealthy := func(on process) bool { return wasHealthy(run, p, on, write, entry) }
+	switch {
+	case write.Call.Canceled:
+		return excusedCanceled
+	case !isHealthy(write.process()) || !isHealthy(read.process()) || !read.stayedIn(write.cluster()):
+		return excusedUnhealthy
+	case call.IsPartitioned(entry.mapName) && mayLag(run, p, write, read):
+		return excusedPartitioned
+	case write.Call.Kind == call.Set:
+		return JudgedAwaited
+	}
+	return JudgedHealthy
+}
+
+// wasHealthy reports whether a process reached the leader throughout a write, and applied it within a second. One
+// probe shows that it had caught up before, and another that it has applied the write. In between, its link to the
+// leader must not have been cut.
+func wasHealthy(run *Run, p *probes, on process, write *Event, entry mapKey) bool {
+	before, after := p.around(on, write, entry)
+	if before == nil || after == nil || after.To >= write.From+maxApplyTime {
+		return false
+	}
+	for _, probe := range []*Event{before, after} {
+		wasCut := run.Faults.wasCut(on.node, p.nodes[probe.Result.Member.Leader], period{before.From, write.To})
+		if wasCut || !passed(probe) || probe.cluster() != write.cluster() {
+			return false
+		}
+	}
+	return true
+}
+
+// mayLag reports whether a read of a partitioned map may have come too early. Any node may have served it, so all must
+// be healthy. A fault or a busy machine can prolong the lag, until the probes show that all have applied the write.
+func mayLag(run *Run, p *probes, write, read *Event) bool {
+	entry := entryOf(read)
+	var slowest, applied time.Duration
+	since := write.From
+	for on, all := range p.byProcess {
+		if all[0].From > read.To || all[len(all)-1].To < write.From-probeTimeout { // it was not running
+			continue
+		}
+		if !wasHealthy(run, p, on, write, entry) {
+			return true
+		}
+		before, after := p.around(on, write, entry)
+		since = min(since, before.From)
+		slowest = max(slowest, before.To-before.From)
+		applied = max(applied, after.To)
+	}
+	if run.InProcess && run.Faults.wasQuiet(period{since, read.To}) {
+		applied = write.To
+	}
+	return read.From < applied+partitionLag+slowest
+}

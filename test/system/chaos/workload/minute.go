@@ -1,0 +1,136 @@
+package workload
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// This file checks the second sentence of the guarantee: if an invalidation is lost, GetOrLoad reloads within a
+// minute. It need not know which are lost, because the others take effect sooner.
+
+const (
+	// minMembership is how long a process remains a member after a probe has passed. It is less than any
+	// WithDeadMemberTimeout.
+	minMembership = 2 * time.Second
+	// maxRemovalNotice is how long a removed member may still be listed by the probes of others.
+	maxRemovalNotice = 3 * time.Second
+)
+
+// The outcomes of checkMinute; see [Run.Judged].
+const (
+	JudgedLate       = "judged a minute after an invalidation"
+	JudgedLost       = "judged a minute after a commit without an invalidation"
+	excusedNonMember = "excused by a writer that was not a member"
+	excusedRefresh   = "excused by a slow reload with RefreshAfter"
+)
+
+// maxStaleTime returns how long after a commit a load from the named map may return the old value, if queries take
+// the given time.
+func maxStaleTime(name string, query time.Duration) time.Duration {
+	if _, isPage := call.SourceOf(name); isPage {
+		return 2 * (time.Minute + query)
+	}
+	if strings.HasSuffix(name, call.BoundedRows) {
+		return call.LongMaxStaleness + query
+	}
+	return time.Minute + query
+}
+
+// checkMinute checks each load against the commit of its row.
+func checkMinute(run *Run, calls []*Event, p *probes) *Violation {
+	commits := map[mapKey]*Event{}
+	slowest := map[mapKey]time.Duration{} // the longest query that may have read the old row
+	invalidated := map[int64]*Event{}     // by the version of the commit
+	for _, e := range calls {
+		switch {
+		case e.Call.Kind == call.Commit && e.Result.Outcome == call.Done:
+			commits[entryOf(e)] = e
+		case isInvalidation(e):
+			invalidated[e.Call.Value] = e
+		case isLoad(e) && commits[entryOf(e)] == nil:
+			slowest[entryOf(e)] = max(slowest[entryOf(e)], e.Call.Delay)
+		}
+	}
+	for _, e := range only(calls, isLoad) {
+		value, found := valueOf(e)
+		commit := commits[entryOf(e)]
+		limit := maxStaleTime(e.Call.Map, slowest[entryOf(e)])
+		if !found || commit == nil || e.From < commit.To+limit {
+			continue
+		}
+		covered := max(p.coveredSince(commit, e.Result.Clusters[0]), p.coveredSince(commit, e.cluster()))
+		invalidation := invalidated[commit.Call.Value]
+		switch {
+		case e.From-limit < covered:
+			run.count(excusedNonMember)
+		case strings.HasSuffix(e.Call.Map, call.RefreshedRows) && e.To-e.From >= e.Call.Timeout/2:
+			run.count(excusedRefresh)
+		case value < commit.Call.Value:
+			isEarlier := func(o *Event) bool { return isLoad(o) && entryOf(o) == entryOf(e) && o.From < e.From }
+			loads := only(calls, isEarlier)
+			return violation(fmt.Sprintf("%v returned the old value more than a minute after a commit (map %s, %.1f s)",
+				e.Call.Kind, e.Call.Map, (e.From-commit.To).Seconds()), append(loads, commit, invalidation, e)...)
+		case invalidation == nil:
+			run.count(JudgedLost)
+		default:
+			run.count(JudgedLate)
+		}
+	}
+	return nil
+}
+
+// coveredSince returns when the minute of a commit starts for the readers in a cluster: at the commit if its process
+// was a member, or else when that joins. The result is forever if it never does.
+//
+// A cluster that starts after the commit succeeds that of the process, unless there was a split brain.
+func (p *probes) coveredSince(commit *Event, cluster string) time.Duration {
+	isSuccessor := p.firstSeen[cluster] > commit.To && !p.wasSplit(commit)
+	isOwn := cluster == commit.cluster() || cluster == "" || isSuccessor
+	if isOwn && p.wasMember(commit) {
+		return commit.To
+	}
+	for _, e := range p.byProcess[commit.process()] {
+		joined := passed(e) && e.Result.Member.Readable && (cluster == e.cluster() || cluster == "")
+		if joined && e.StartSeq > commit.EndSeq {
+			return e.To
+		}
+	}
+	return forever
+}
+
+// wasSplit reports whether another cluster than that of a commit was working at the time.
+func (p *probes) wasSplit(commit *Event) bool {
+	return slices.ContainsFunc(p.all, func(e *Event) bool {
+		isOther := e.cluster() != commit.cluster() && p.firstSeen[e.cluster()] <= commit.To
+		return isOther && passed(e) && e.From >= commit.From
+	})
+}
+
+// wasMember reports whether the process of a commit had joined its cluster, and had not been removed.
+func (p *probes) wasMember(commit *Event) bool {
+	id := commit.Result.Member.ID
+	joined := commit.Result.Member.Readable
+	var lastContact time.Duration
+	for _, e := range p.byProcess[commit.process()] {
+		if e.EndSeq > commit.StartSeq || e.Result.Member.ID != id || e.cluster() != commit.cluster() {
+			continue
+		}
+		joined = joined || e.Result.Member.Readable
+		if passed(e) {
+			lastContact = e.From
+		}
+	}
+	if !joined || commit.cluster() == "" {
+		return false
+	}
+	doubtful := period{lastContact + minMembership, commit.To + maxRemovalNotice}
+	omits := func(e *Event) bool {
+		isWitness := passed(e) && e.cluster() == commit.cluster() && doubtful.overlaps(period{e.From, e.To})
+		return isWitness && !slices.Contains(e.Result.Member.Members, id)
+	}
+	return commit.To < doubtful.from || !slices.ContainsFunc(p.all, omits)
+}
