@@ -28,7 +28,7 @@ const (
 	SetIfVersion
 	Delete
 	DeleteIfVersion
-	Load      // GetOrLoad
+	Load      // GetOrLoad; or Get, a query and Fill, if the map has the prefix Aside
 	Inspect   // Stats and StateHash
 	Ready     // waits until the node is ready
 	Members   // lists the cluster's members
@@ -101,6 +101,8 @@ type Call struct {
 	Canceled bool   // the call's context is already canceled
 	Abort    bool   // Update's callback returns an error, so the call only reads
 	Member   string // address of the member that Transfer makes the leader
+	// RowVersion, if set, replaces DatabaseVersion as the result of a query. It does not reach another process.
+	RowVersion func() int64
 }
 
 // Consistency is the consistency level of a read. The zero value is a local read.
@@ -314,6 +316,9 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 	case Clear:
 		return m.Clear(ctx)
 	case Load, LoadMany:
+		if IsAside(req.Map) {
+			return c.loadAside(ctx, m.(*imdgo.Map[string, Value]), req, res)
+		}
 		return c.load(ctx, m, req, res)
 	case GetMany:
 		return getMany(ctx, m, req, res)

@@ -38,16 +38,16 @@ type runningQuery struct {
 	ctx context.Context
 }
 
-// query reads the current version for keys of the named map, and returns it after delay.
-func (d *database) query(ctx context.Context, name string, keys []string, delay time.Duration) (int64, error) {
+// query records a query for keys of the named map, and returns after delay.
+func (d *database) query(ctx context.Context, name string, keys []string, delay time.Duration) error {
 	q := Query{Map: name, Keys: slices.Clone(keys), Version: DatabaseVersion(), Delay: delay}
 	end := d.start(ctx, q)
 	defer end()
 	select {
 	case <-time.After(delay):
-		return q.Version, nil
+		return nil
 	case <-ctx.Done():
-		return 0, ctx.Err()
+		return ctx.Err()
 	}
 }
 
@@ -98,6 +98,25 @@ func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) err
 	return err
 }
 
+// loadAside looks a key up through an Aside. After a miss, it queries the database, and calls Fill.
+func (c *Caller) loadAside(ctx context.Context, m *imdgo.Map[string, Value], req *Call, res *Result) error {
+	aside := imdgo.NewAside(m)
+	key := req.Keys[0]
+	value, found := aside.Get(key)
+	if !found {
+		values, err := c.build(ctx, req, req.Keys)
+		if err != nil {
+			return err
+		}
+		value = values[key]
+		aside.Fill(key, value)
+	}
+	res.Value = value.N
+	res.Loaded = !found
+	res.Queries = c.database.takeQueries(req.Map)
+	return nil
+}
+
 // getOrLoad calls GetOrLoad or GetOrLoadMany, depending on req.Kind.
 func getOrLoad(ctx context.Context, m anyMap, req *Call,
 	load func(context.Context, []string) (map[string]Value, error)) (map[string]Value, error) {
@@ -114,9 +133,14 @@ func getOrLoad(ctx context.Context, m anyMap, req *Call,
 // build is the load function of req.
 func (c *Caller) build(ctx context.Context, req *Call, keys []string) (map[string]Value, error) {
 	if source, ok := SourceOf(req.Map); ok {
-		return c.buildPages(ctx, req.Map, &Call{Kind: req.Kind, Map: source, Keys: keys, Delay: req.Delay})
+		nested := &Call{Kind: req.Kind, Map: source, Keys: keys, Delay: req.Delay, RowVersion: req.RowVersion}
+		return c.buildPages(ctx, req.Map, nested)
 	}
-	version, err := c.database.query(ctx, req.Map, keys, req.Delay)
+	version := DatabaseVersion()
+	if req.RowVersion != nil {
+		version = req.RowVersion()
+	}
+	err := c.database.query(ctx, req.Map, keys, req.Delay)
 	values := map[string]Value{}
 	for _, key := range keys {
 		values[key] = Value{N: version, Padding: make([]byte, req.Size)}

@@ -115,7 +115,7 @@ func (w *freshness) newKey() string {
 func (w *freshness) addRow(c *Client, loads *sync.WaitGroup) {
 	maps := w.maps(c)
 	entry := mapKey{maps[c.IntN(len(maps))], w.newKey()}
-	req := loadOf(c, entry)
+	req := w.loadOf(c, entry)
 	switch c.IntN(4) {
 	case 0:
 	case 1:
@@ -131,14 +131,29 @@ func (w *freshness) addRow(c *Client, loads *sync.WaitGroup) {
 	w.unchanged = append(w.unchanged, entry)
 }
 
-// loadOf returns a call that loads an entry with a fast query.
-func loadOf(c *Client, entry mapKey) call.Call {
+// loadOf returns a call that loads an entry with a fast query. Half of the rows return the same bytes until they
+// change, which lets imdgo revalidate entries. The others differ with each query.
+func (w *freshness) loadOf(c *Client, entry mapKey) call.Call {
 	req := call.Call{Kind: call.Load, Map: entry.mapName, Keys: []string{entry.key}, Delay: c.upTo(maxQueryTime),
 		Timeout: patientTimeout}
 	if c.IntN(4) == 0 && !call.IsAside(req.Map) {
 		req.Kind = call.LoadMany
 	}
+	if lastDigit := entry.key[len(entry.key)-1]; lastDigit%2 == 0 {
+		req.RowVersion = func() int64 { return w.rowVersion(entry.key) }
+	}
 	return req
+}
+
+// rowVersion returns the version at which a row has changed, or else 1.
+func (w *freshness) rowVersion(key string) int64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	i := slices.IndexFunc(w.changed, func(commit *Event) bool { return commit.Call.Keys[0] == key })
+	if i < 0 {
+		return 1
+	}
+	return w.changed[i].Call.Value
 }
 
 // takeUnchanged picks an entry whose row is to change. It prefers the newest, whose load may still be running.
@@ -187,7 +202,7 @@ func (w *freshness) change(c *Client, loads *sync.WaitGroup) {
 	slowest := probeAll(c, probe)
 	for range c.IntN(4) {
 		node := c.AnyNode()
-		req := loadOf(c, entry)
+		req := w.loadOf(c, entry)
 		loads.Go(func() { c.Do(node, req) })
 	}
 	time.Sleep(time.Microsecond + c.upTo(maxQueryTime/3))
@@ -199,7 +214,7 @@ func (w *freshness) change(c *Client, loads *sync.WaitGroup) {
 		c.Do(commit.Node, invalidationOf(c, commit, source))
 	}
 	c.Do(commit.Node, invalidationOf(c, commit, entry.mapName))
-	lookup := loadOf(c, entry)
+	lookup := w.loadOf(c, entry)
 	if call.IsPartitioned(entry.mapName) {
 		time.Sleep(partitionLag + slowest)
 	} else if !w.aside {
@@ -265,12 +280,12 @@ func (w *freshness) audit(c *Client) {
 	var loads sync.WaitGroup
 	defer loads.Wait()
 	for _, commit := range due {
-		req := loadOf(c, entryOf(commit))
+		req := w.loadOf(c, entryOf(commit))
 		loads.Go(func() { c.onAll(func(node string) { c.Do(node, req) }) })
 	}
 	for _, commit := range sample {
 		node := c.AnyNode()
-		req := loadOf(c, entryOf(commit))
+		req := w.loadOf(c, entryOf(commit))
 		loads.Go(func() { c.Do(node, req) })
 	}
 }
@@ -298,7 +313,7 @@ func (w *freshness) Finish(c *Client) {
 	if !run.InProcess && run.Seed%4 != 0 {
 		return
 	}
-	var longest time.Duration
+	longest := time.Minute
 	for _, commit := range w.changed {
 		longest = max(longest, maxStaleTime(commit.Call.Map, maxQueryTime))
 	}
@@ -308,10 +323,26 @@ func (w *freshness) Finish(c *Client) {
 	}
 	w.unaudited = slices.Clone(w.changed)
 	w.audit(c)
+	if w.aside && run.InProcess {
+		w.fillAndGet(c)
+	}
+}
+
+// fillAndGet loads a new key twice on one node. Without the second call's hit, a cache that keeps nothing would pass.
+func (w *freshness) fillAndGet(c *Client) {
+	req := w.loadOf(c, mapKey{w.maps(c)[0], w.newKey()})
+	first := c.DoOnAny(req)
+	req.Timeout = finalTimeout
+	c.Do(first.Node, req)
 }
 
 // Check implements [Workload].
 func (w *freshness) Check(run *Run, calls []*Event) *Violation {
+	for _, e := range calls {
+		if e.Call.Timeout == finalTimeout && e.Result.Loaded {
+			return violation("Get missed a key that its node had just filled, long after the last fault", e)
+		}
+	}
 	p := probesOf(calls)
 	return cmp.Or(checkHealthyReads(run, calls, p), checkMinute(run, calls, p))
 }

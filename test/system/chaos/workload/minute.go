@@ -93,7 +93,7 @@ func (p *probes) coveredSince(commit *Event, cluster string) time.Duration {
 	if isOwn && p.wasMember(commit) {
 		return commit.To
 	}
-	for _, e := range p.byProcess[commit.process()] {
+	for _, e := range p.ofWriter(commit) {
 		joined := passed(e) && e.Result.Member.Readable && (cluster == e.cluster() || cluster == "")
 		if joined && e.StartSeq > commit.EndSeq {
 			return e.To
@@ -104,7 +104,7 @@ func (p *probes) coveredSince(commit *Event, cluster string) time.Duration {
 
 // wasSplit reports whether another cluster than that of a commit was working at the time.
 func (p *probes) wasSplit(commit *Event) bool {
-	return slices.ContainsFunc(p.all, func(e *Event) bool {
+	return slices.ContainsFunc(p.ofMembers, func(e *Event) bool {
 		isOther := e.cluster() != commit.cluster() && p.firstSeen[e.cluster()] <= commit.To
 		return isOther && passed(e) && e.From >= commit.From
 	})
@@ -115,7 +115,7 @@ func (p *probes) wasMember(commit *Event) bool {
 	id := commit.Result.Member.ID
 	joined := commit.Result.Member.Readable
 	var lastContact time.Duration
-	for _, e := range p.byProcess[commit.process()] {
+	for _, e := range p.ofWriter(commit) {
 		if e.EndSeq > commit.StartSeq || e.Result.Member.ID != id || e.cluster() != commit.cluster() {
 			continue
 		}
@@ -132,5 +132,10 @@ func (p *probes) wasMember(commit *Event) bool {
 		isWitness := passed(e) && e.cluster() == commit.cluster() && doubtful.overlaps(period{e.From, e.To})
 		return isWitness && !slices.Contains(e.Result.Member.Members, id)
 	}
-	return commit.To < doubtful.from || !slices.ContainsFunc(p.all, omits)
+	return commit.To < doubtful.from || !slices.ContainsFunc(p.ofMembers, omits)
+}
+
+// ofWriter returns the probes that show the membership of the process of a commit.
+func (p *probes) ofWriter(commit *Event) []*Event {
+	return only(p.byProcess[commit.process()], func(e *Event) bool { return e.Call.Map == probeMap })
 }

@@ -10,8 +10,8 @@ import (
 // probes holds the probes of the [freshness] workload, in start order. They show which processes were healthy, and
 // which were members.
 type probes struct {
-	all       []*Event
 	byProcess map[process][]*Event
+	ofMembers []*Event                 // those of the metadata group; a partition can work for a process that has been removed
 	nodes     map[string]string        // node names, by node ID
 	firstSeen map[string]time.Duration // when a call first reported each cluster
 }
@@ -23,9 +23,11 @@ func probesOf(calls []*Event) *probes {
 			p.firstSeen[e.cluster()] = e.From
 		}
 		if e.Call.Kind == call.Probe {
-			p.all = append(p.all, e)
 			p.byProcess[e.process()] = append(p.byProcess[e.process()], e)
 			p.nodes[e.Result.Member.ID] = e.Node
+		}
+		if e.Call.Map == probeMap {
+			p.ofMembers = append(p.ofMembers, e)
 		}
 	}
 	return p
