@@ -28,6 +28,9 @@ const (
 	// maxHealthyLatency is the write latency up to which the cluster is considered healthy enough to
 	// respond to all lease requests in time.
 	maxHealthyLatency = 50 * time.Millisecond
+	// maxGapDelay is how long after all nodes are ready the cluster may record that a process has died. That discards
+	// the running loads, which may have missed its invalidations.
+	maxGapDelay = 3 * time.Second
 	// otherKeys is the number of keys that are deleted during a slow load. deleteBatch of them fit in the
 	// smallest memory budget.
 	otherKeys, deleteBatch = 20_000, 2_000
@@ -83,6 +86,7 @@ func (w *loads) Finish(c *Client) {
 		}
 	}
 	if c.recorder.run.InProcess {
+		time.Sleep(maxGapDelay)
 		w.missEverywhere(c)
 		if c.IntN(2) == 0 {
 			loadIntoFullCache(c)
