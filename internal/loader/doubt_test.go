@@ -313,6 +313,15 @@ func TestRevalidationKeepsNoCopy(t *testing.T) {
 	})
 }
 
+func TestLaggingReplicaServesRevalidatedEntry(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.shard.set("k", "old")
+		f.shard.inject(faults{outage: 1, lagging: true})
+		f.load("k", "old")
+		f.get("k").want("old")
+	}, partitioned)
+}
+
 func TestRevalidationCountsFromStartOfLoad(t *testing.T) {
 	run(t, func(f *fixture) {
 		f.startLongOutage("k")

@@ -115,7 +115,7 @@ func (m *fakeMap) Probe(ctx context.Context, deadline time.Time, hits []hit) (re
 	responded = true
 	for i, h := range hits {
 		s := m.shardOf(h.Key)
-		readsReplica := m.isEventual() && s.Outage() != 0 && s.Period().HasReplica
+		readsReplica := m.isEventual() && s.Outage() != 0 && s.Period().HasReplica && !s.isLagging()
 		if (m.isLocal() && m.isCurrent(s)) || readsReplica || s.reachLeader(ctx, time.Until(deadline)) {
 			hits[i].Entry = s.lookUp(h.Key)
 		} else if s.Outage() == 0 {

@@ -107,6 +107,8 @@ func (s *fakeShard) reachLeader(ctx context.Context, timeout time.Duration) bool
 	return s.await(ctx, timeout, func() bool { return !s.unresponsive })
 }
 
+func (s *fakeShard) isLagging() bool { return read(s, func() bool { return s.lagging }) }
+
 func (s *fakeShard) inject(f faults) { s.play(func() { s.faults = f }) }
 
 func (s *fakeShard) heal() {

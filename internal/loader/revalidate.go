@@ -32,7 +32,8 @@ type revalidationClock struct {
 // MaxStaleness keeps a copy instead, whose age is exact.
 func (f *fetch) revalidate(c *call) bool {
 	e, found := c.shard.Peek(c.Key)
-	if !found || f.maxStaleness() <= local.MaxTTL {
+	willBeFound := found && (e.Version == c.Version || c.shard.Outage() != 0) // see findRevalidated
+	if !willBeFound || f.maxStaleness() <= local.MaxTTL {
 		return false
 	}
 	stored, err := f.schema.Adapt(e.Format, e.Bytes)
@@ -67,10 +68,10 @@ func (l *loader) revalidationAge(key string, v entries.Validation) (age time.Dur
 	return age, age < min(lifetime, l.maxStaleness())
 }
 
-// findRevalidated completes a lookup that has missed because no leader confirms the map's MaxStaleness. The data source
-// may have confirmed the entry within that bound.
+// findRevalidated completes a lookup that has missed during an outage, because no leader confirms the map's
+// MaxStaleness, or because a partition's replica lags. The data source may have confirmed the entry instead.
 func (l *loader) findRevalidated(h *hit) {
-	if h.Found() || !l.guarantee.Bounded || h.shard.Outage() == 0 {
+	if h.Found() || h.shard.Outage() == 0 {
 		return
 	}
 	e, found := h.shard.Peek(h.Key)
