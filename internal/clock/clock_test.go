@@ -242,3 +242,26 @@ func TestCoarseClockStopsWithoutReads(t *testing.T) {
 		}
 	})
 }
+
+func TestFarOffTimeHasNotPassed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(Default(), Hooks{})
+		c.sourceMayJump = false
+		c.set(int64(time.Hour))
+		end := c.Now() + int64(5*time.Second)
+		precise := 0
+		for c.Now() < end {
+			if !c.IsFarOff(end) && !c.Passed(end) {
+				precise++
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		if c.IsFarOff(end) || precise > 15 {
+			t.Errorf("IsFarOff = %v at the end, and was false in %d of 50 reads before", c.IsFarOff(end), precise)
+		}
+		c.Reset()
+		if c.IsFarOff(2 * end) {
+			t.Error("IsFarOff = true although the time is unknown")
+		}
+	})
+}

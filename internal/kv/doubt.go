@@ -17,18 +17,16 @@ const partitionGapMargin = int64(time.Second)
 // BirthTime returns the time at which an entry was stored.
 func (s *Store) BirthTime(b store.Birth) int64 { return b.PastTime(s.node.CoarseTime()) }
 
-// MayBeInDoubt is a cheap test for an entry of a replicated map. If it is false, so are [Map.InDoubt] and
-// [Shard.PrecedesGap].
-func (m *Map) MayBeInDoubt(b store.Birth) bool {
-	s := m.Store
-	if s.checkIns == nil {
-		return false
-	}
-	c := s.node.Coverage()
-	if s.node.Expired(c.Through + int64(fsm.GracePeriod(fsm.StalenessBound))) {
+// mayNeedReload is a cheap test for an entry of a replicated map. If it is false, so are [Map.InDoubt] and
+// [Shard.PrecedesGap], and the entry is not superseded. Every hit of GetOrLoad runs it, and most make no further call.
+func (r *reader) mayNeedReload(e *store.Entry, v *store.Value) bool {
+	c := r.node.Coverage()
+	overdueAt := c.Through + int64(fsm.GracePeriod(fsm.StalenessBound))
+	stored := v.Birth().PastTime(overdueAt) // this can be wrong only after overdueAt
+	if stored <= c.GapEnd || e.Validation() == store.Superseded {
 		return true
 	}
-	return c.GapEnd != 0 && s.BirthTime(b) <= c.GapEnd
+	return !r.node.IsFarOff(overdueAt) && r.node.Expired(overdueAt)
 }
 
 // InDoubt reports whether GetOrLoad must reload a value of shard s that was stored at the given time.

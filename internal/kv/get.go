@@ -14,9 +14,8 @@ import (
 // reader is the part of a local read that does not depend on the types of a map.
 type reader struct {
 	m *Map
-	// CanLoad is set for GetOrLoad. [Typed.Get] then misses the entries that may need a reload, and the reader counts
-	// no misses, because a closer look may still find a value to return.
-	CanLoad bool
+
+	callerCountsMisses, missesDoubtful bool // see UseForLoads
 
 	// The fields below are derived from m, which saves a hit several pointer dereferences.
 	table          *fsm.Table // nil if m is partitioned
@@ -44,22 +43,22 @@ func newReader(m *Map) reader {
 	return r
 }
 
+// UseForLoads makes the reader that of GetOrLoad. [Typed.Get] then misses the entries that may need a reload, and no
+// miss is counted, because a closer look may still find a value to return.
+func (r *reader) UseForLoads() {
+	r.callerCountsMisses = true
+	r.missesDoubtful = r.m.Store.checkIns != nil
+}
+
 // isRestricted reports whether [Map.mayReadLocally] can be false for any key.
 func (r *reader) isRestricted() bool { return r.bounded || r.pending.IsActive() }
 
 // miss counts a miss, and returns false.
 func (r *reader) miss() bool {
-	if !r.CanLoad {
+	if !r.callerCountsMisses {
 		r.m.Counters.Misses.add()
 	}
 	return false
-}
-
-// mayNeedReload is a cheap test for the entries that GetOrLoad may be unable to use. It leaves the foreign ones to
-// [Typed.Get], which counts them.
-func (r *reader) mayNeedReload(found store.Found) bool {
-	isSuspect := r.m.MayBeInDoubt(found.Value.Birth()) || found.Entry.Validation() == store.Superseded
-	return isSuspect && r.format.CanRead(found.Value.Format())
 }
 
 // recheckExpiry returns found with the result of [unexpired] as its value.

@@ -151,8 +151,10 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 			return t.miss()
 		}
 	}
-	if t.CanLoad && t.mayNeedReload(found) {
-		return false
+	if t.missesDoubtful && t.mayNeedReload(found.Entry, found.Value) {
+		if t.format.CanRead(found.Value.Format()) { // the next step counts a foreign entry
+			return false
+		}
 	}
 
 	// 4. Take the value that another reader has decoded, or decode it.

@@ -11,14 +11,14 @@ import (
 
 // Typed implements GetOrLoad for the caller's types. Like [kv.Typed], it only converts keys and values.
 type Typed[K value.Key, V any] struct {
-	Map    kv.Typed[K, V] // see [kv.Typed.CanLoad]
+	Map    kv.Typed[K, V] // see [kv.Typed.UseForLoads]
 	loader *loader
 }
 
 // New returns the loader of a map. All maps of a node share the group.
 func New[K value.Key, V any](m *kv.Map, g *Group) Typed[K, V] {
 	t := Typed[K, V]{kv.NewTyped[K, V](m), bind(m, g)}
-	t.Map.CanLoad = true
+	t.Map.UseForLoads()
 	return t
 }
 

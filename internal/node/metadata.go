@@ -49,6 +49,9 @@ func (n *Node) MaxOperation() int { return n.metadata.MaxOperation() }
 // Expired reports whether an entry with the given expiry has expired, for the purposes of a local read.
 func (n *Node) Expired(expiry int64) bool { return expiry != 0 && n.metadata.Clock.Passed(expiry) }
 
+// IsFarOff is a cheap test that makes most calls of [Node.Expired] unnecessary; see [clock.Clock.IsFarOff].
+func (n *Node) IsFarOff(t int64) bool { return n.metadata.Clock.IsFarOff(t) }
+
 // Remaining returns the time until expiry, by the clock that local reads use.
 func (n *Node) Remaining(expiry int64) time.Duration {
 	return time.Duration(expiry - n.metadata.Clock.Now())
