@@ -75,6 +75,8 @@ func (t *missTable) now() time.Duration { return time.Since(t.epoch) }
 
 // addMiss records a miss in a shard. sequence is the current Group.sequence.
 func (t *missTable) addMiss(key local.Key, s shard, sequence uint64) {
+	// Before locking, because the shard may wait for the goroutine that applies the log, and that calls shrink.
+	o := origin{period: s.Period(), cluster: s.DataID(), sequence: sequence, start: t.host.Now()}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.keys.Len() == 0 {
@@ -87,15 +89,15 @@ func (t *missTable) addMiss(key local.Key, s shard, sequence uint64) {
 		t.keys.Add(key, k)
 		t.peakLen = max(t.peakLen, t.keys.Len())
 	}
-	k.lastMiss = t.host.Now()
-	o := origin{period: s.Period(), cluster: s.DataID(), sequence: sequence, writes: k.writes.Load(), start: k.lastMiss}
-	o.version = t.replica.Version() // last, so that it is from that period and cluster, or a later one
+	o.version = t.replica.Version()
+	o.writes = k.writes.Load()
+	k.lastMiss = o.start
 	k.log.Miss(t.now(), o)
 	t.setCost(k, missedKeyOverhead+int64(len(key.Key)+k.log.Bytes()))
 	t.evict()
 }
 
-// An answer is the outcome of [missTable.answer]. For an action other than [misses.Store], the rest is unset.
+// An answer is the outcome of [missTable.answer]. The other fields matter only if the action is [misses.Store].
 type answer struct {
 	action   misses.Action
 	key      *missedKey

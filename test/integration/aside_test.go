@@ -296,6 +296,31 @@ var fillFaultSpecs = []asideSpec{
 			wantResults(t, a.read(key, "new"), "new", a.get(key), "new") // while the removal is pending
 		}
 	}},
+	{"an invalidation overtakes a slow store", []imdgo.MapOption{imdgo.TagsFunc(tagByKey)},
+		func(t *testing.T, c *imdgotest.Cluster, a, _ view) {
+			a.read("other", "v")
+			c.Isolate(a.node.Name)
+			canceled, cancel := context.WithCancel(ctx)
+			cancel()
+			var readers sync.WaitGroup
+			for _, key := range []string{"kept", "key", "tag"} {
+				readers.Go(func() { a.read(key, "old") })
+			}
+			time.Sleep(maxFillWait / 2)
+			ok(t, a.m.Invalidate(canceled, "key"))
+			ok(t, a.node.Cache.InvalidateTags(canceled, "tag of tag"))
+			readers.Wait()
+			wantResults(t, a.get("kept"), "old", a.get("key"), missing, a.get("tag"), missing)
+		}},
+	{"MaxStaleness bounds the values of an outage", []imdgo.MapOption{imdgo.MaxStaleness(2 * time.Second)},
+		func(t *testing.T, c *imdgotest.Cluster, a, _ view) {
+			a.read("k", "old")
+			c.Isolate(a.node.Name)
+			time.Sleep(2*time.Second + time.Millisecond)
+			wantResults(t, a.read("k", "new"), "new", a.get("k"), "new")
+			time.Sleep(2 * time.Second)
+			wantResults(t, a.get("k"), missing)
+		}},
 	{"a linearizable map serves nothing without a leader", []imdgo.MapOption{imdgo.Linearizable},
 		func(t *testing.T, c *imdgotest.Cluster, a, b view) {
 			b.read("k", "v")
