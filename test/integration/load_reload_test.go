@@ -256,7 +256,7 @@ func TestRevalidation(t *testing.T) {
 			s.readAll(node, node)
 			s.wantQueries(2 * len(s.keys))
 		}},
-		"does not revive a value that is gone": {cache: allPartitions, options: hourlyRefresh, play: func(s *priceService) {
+		"revives no deleted value": {cache: allPartitions, options: hourlyRefresh, play: func(s *priceService) {
 			node := s.isolateFor(stalenessBound)
 			wantResults(s.t, s.get(ctx, node, "0", 0, imdgo.ErrNotFound), result(0, imdgo.ErrNotFound),
 				s.get(ctx, node, "0", 0, errDatabaseDown), result(0, errDatabaseDown),
