@@ -30,6 +30,39 @@ func TestMeasure(t *testing.T) {
 	}
 }
 
+// Every key is read every few seconds, and none expires, so the incident causes all queries.
+func TestPriceOfIncidents(t *testing.T) {
+	const keys = 100
+	for _, c := range []struct {
+		name     string
+		cache    string
+		stops    []Stop
+		min, max int // queries per key
+		maxPeak  int // queries per second
+	}{
+		{"undisturbed", "imdgo", nil, 0, 0, 0},
+		{"rollout", "imdgo", Rollout(3, 10*time.Second, false), 0, 0, 0},
+		{"crash", "imdgo", []Stop{{Down: time.Second, Crash: true}}, 1, 1, keys / 8},
+		{"death", "imdgo", []Stop{{Down: time.Hour, Crash: true}}, 1, 2, keys / 8},
+		{"crash", "otter", []Stop{{Down: time.Second, Crash: true}}, 1, 1, keys},
+		{"death", "otter", []Stop{{Down: time.Hour, Crash: true}}, 0, 0, 0},
+	} {
+		t.Run(c.name+"/"+c.cache, func(t *testing.T) {
+			got, err := Measure(t, Workload{Cache: c.cache, Instances: 3, Keys: keys, ValueSize: 100, Memory: 32 << 20,
+				TTL: 1000 * time.Hour, Rate: 200, Preload: true, Aged: true, Requests: 200 * 180, Stops: c.stops})
+			if err != nil {
+				t.Fatal(err)
+			}
+			if total := got.Total(); total < c.min*keys || total > c.max*keys {
+				t.Errorf("%d queries, want %d to %d", total, c.min*keys, c.max*keys)
+			}
+			if got.Peak() > c.maxPeak {
+				t.Errorf("%d queries in one second, want at most %d", got.Peak(), c.maxPeak)
+			}
+		})
+	}
+}
+
 func TestMemoryLimitsBothCaches(t *testing.T) {
 	for _, cache := range Caches {
 		w := Workload{Cache: cache, Instances: 1, Keys: 1000, ValueSize: 10_000, Memory: 4 << 20, TTL: time.Hour,
