@@ -9,7 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
-// readmeRuns lists the flags of each run that -numbers performs. Together they must take at most eight minutes.
+// readmeRuns lists the flags of each run that -numbers performs. Together they must take at most nine minutes.
 var readmeRuns = []string{
 	"-cases queries -systems imdgo",
 	"-cases incident -systems imdgo",
