@@ -85,11 +85,11 @@ func (w *freshness) maps(c *Client) []string {
 	return names
 }
 
-// write adds rows, and changes most of them.
+// write adds rows, and changes most of them. It slows down, so that a long run does not have too many.
 func (w *freshness) write(c *Client) {
 	var loads sync.WaitGroup
 	defer loads.Wait()
-	for c.Next() && c.pause(c.upTo(300*time.Millisecond)) {
+	for pause := 100 * time.Millisecond; c.Next() && c.pause(c.upTo(pause)); pause += pause / 32 {
 		w.addRow(c, &loads)
 		switch n := c.IntN(8); {
 		case n < 5:
