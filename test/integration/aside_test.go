@@ -158,6 +158,15 @@ var fillSpecs = []asideSpec{
 		a.Fill("k", "old")
 		wantResults(t, a.stored("k"), missing)
 	}},
+	{"a forgotten miss does not hold up a later one", nil, func(t *testing.T, _ *imdgotest.Cluster, a, b view) {
+		a.Get("k")
+		ok(t, b.m.Invalidate(ctx, "k"))
+		time.Sleep(missLifetime / 2)
+		a.Get("k")
+		time.Sleep(missLifetime / 2)
+		a.Fill("k", "new")
+		wantResults(t, a.stored("k"), "new")
+	}},
 	{"an unanswered miss costs one query after a change", nil, func(t *testing.T, _ *imdgotest.Cluster, a, b view) {
 		a.Get("k")
 		ok(t, b.m.Invalidate(ctx, "k"))

@@ -178,8 +178,8 @@ func (l *Log[P]) expire(now time.Duration) {
 	l.records = slices.DeleteFunc(l.records, func(r record[P]) bool { return now-r.at >= l.Lifetime })
 	if len(l.records) == 0 {
 		l.open = 0
-	} else {
-		l.open = min(l.open, l.misses-l.records[0].misses)
+	} else if excess := l.open - (l.misses - l.records[0].misses); excess > 0 {
+		l.closeOldest(excess)
 	}
 	if now-l.lastMiss >= l.Lifetime {
 		l.unstored = noValue
@@ -193,10 +193,15 @@ func (l *Log[P]) expire(now time.Duration) {
 // writeOff closes as many misses as have been open for two lifetimes. Otherwise the misses that are never answered
 // would add up forever in a key that is missed in every lifetime.
 func (l *Log[P]) writeOff(now time.Duration) {
-	for i := range l.records {
-		l.records[i].open = max(l.records[i].open-l.floor, 0)
-	}
-	l.open -= l.floor
+	l.closeOldest(l.floor)
 	l.floor = l.open
 	l.floorSince = now
+}
+
+// closeOldest closes n misses that will not be answered in time, so they no longer precede any other.
+func (l *Log[P]) closeOldest(n int) {
+	for i := range l.records {
+		l.records[i].open = max(l.records[i].open-n, 0)
+	}
+	l.open -= n
 }
