@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/lease"
@@ -99,6 +100,20 @@ func TestAbsenceIsReportedToOtherNodes(t *testing.T) {
 		if a.absent || !b.absent {
 			f.t.Errorf("the leases are %+v and %+v, want only the second to be absent", a, b)
 		}
+	})
+}
+
+func TestAbsenceIsNotSharedAfterAnInvalidation(t *testing.T) {
+	run(t, func(f *fixture) {
+		f.shard.setLease("k", loadingElsewhere)
+		f.getMany("k")
+		f.shard.inject(faults{responseDelay: time.Millisecond})
+		f.shard.setLease("k", leaseState{absent: true})
+		f.shard.remove("k")
+		later := f.getMany("k")
+		time.Sleep(2 * time.Millisecond)
+		f.wantQuery("k").reply("v")
+		later.want("v")
 	})
 }
 

@@ -61,6 +61,7 @@ func (l fakeLeases) Await(ctx context.Context, timeout time.Duration, keys []str
 	if !decided {
 		return r, ctx.Err()
 	}
+	time.Sleep(read(l.fakeShard, func() time.Duration { return l.responseDelay }))
 	return r, nil
 }
 

@@ -50,6 +50,8 @@ type faults struct {
 
 	pendingKey, pendingTag string // this node has invalidated them, and the group has not applied that yet
 
+	responseDelay time.Duration // how long the response to a poll waits to be processed
+
 	storeDelay time.Duration // how long a store takes to reach the leader
 	storeErr   error
 	collisions int // how many more stores fail because another key is removed while they are in flight

@@ -300,7 +300,7 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 			b.calls = append(b.calls, c)
 		case status == lease.Found:
 			found = append(found, c)
-		case status == lease.Absent && f.sharesAbsence(c):
+		case status == lease.Absent && f.sharesAbsence(c) && f.isUnchangedSince(c, r.Version):
 			f.group.finish(calls[i:i+1], &result{precedesGap: f.otherLoadPrecedesGap(c)})
 		case f.isRefresh, c.isReload && foreign.Version == 0:
 			load = append(load, c)
@@ -324,6 +324,13 @@ func (f *fetch) dispatch(b *batch, r lease.Response, err error) (load []*call) {
 func (f *fetch) sharesAbsence(c *call) bool {
 	mustReload := f.isNested() && f.otherLoadPrecedesGap(c)
 	return f.source.isMany() && f.isEventual() && !mustReload
+}
+
+// isUnchangedSince reports whether this node knows of no change of c's key after a version. It counts as a lookup,
+// because an invalidation may have returned while the leader's response was waiting to be processed.
+func (f *fetch) isUnchangedSince(c *call, version uint64) bool {
+	f.group.startLookup([]*call{c})
+	return !f.replicated || c.shard.Changes(f.ctx, 0, []string{c.Key}).Changed[0] <= version
 }
 
 // otherLoadPrecedesGap reports whether the load on another node that c has waited for may precede a gap.

@@ -135,8 +135,7 @@ func (w *waiter) accepts(c *call) bool {
 	// A lookup from before the request may have found an entry just before its removal. Not even Eventual
 	// consistency permits that: the caller may be a load function that started after the removal, and would then
 	// derive its value from a stale one. A load from before the request has been confirmed; see request.confirm.
-	predatesRequest := c.start.At.IsZero() && c.sequence <= r.sequence
-	mayBeStale := predatesRequest && (!r.isEventual() || res.found)
+	mayBeStale := c.start.At.IsZero() && c.sequence <= r.sequence
 	needsOwnError := !res.found && !r.source.isMany() // GetOrLoad returns its function's error
 	return res.err == nil && !mayBeStale && !needsOwnError
 }
