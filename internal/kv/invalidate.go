@@ -74,6 +74,8 @@ func (s *Store) InvalidateTags(ctx context.Context, names []string) (applied boo
 // is set, it then waits for the other members' replicated maps, even if a partition is unavailable.
 func (s *Store) awaitInvalidation(ctx context.Context, t *invalidation.Ticket,
 	everywhere bool) (applied bool, err error) {
+	s.numWaiting.Add(1)
+	defer s.numWaiting.Add(-1)
 	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait)
 	defer cancel()
 	applied, err = t.Await(ctx)

@@ -51,6 +51,7 @@ type Store struct {
 	confirmations *checkin.Confirmations
 	reloads       checkin.Reporter
 
+	numWaiting atomic.Int64 // the calls that wait for the other members, or are about to
 	closed     atomic.Bool
 	goroutines panics.Group    // loads, updates, renewals, invalidations, the reconciler, and the watch dispatchers
 	closing    context.Context // canceled when the cache closes
@@ -143,6 +144,9 @@ func (s *Store) FlushInvalidations(ctx context.Context) error {
 	err := s.invalidations.Flush(ctx)
 	if err == nil && s.checkIns != nil {
 		s.checkIns.CheckOut(ctx)
+	}
+	if err == nil && s.numWaiting.Load() > 0 { // stopping the node would end their wait early
+		s.node.Confirmations.Await(ctx)
 	}
 	return err
 }

@@ -88,6 +88,8 @@ func (m *Map) do(ctx context.Context, op string, kind command.Kind, key Key, siz
 func (m *Map) awaitMembers(ctx context.Context) {
 	if m.waitsForAll {
 		defer panics.Catch(m.Store.Fail)
+		m.Store.numWaiting.Add(1)
+		defer m.Store.numWaiting.Add(-1)
 		m.Store.node.Confirmations.Await(ctx)
 	}
 }

@@ -96,6 +96,18 @@ func TestNoNodeServesAnInvalidatedValue(t *testing.T) {
 		ok(t, m.Invalidate(ctx, "k"))
 		wantResults(t, result(c.on(c.reader).Get("k")), "0 false")
 	})
+	runFar(t, "a caller whose node closes", 3, func(t *testing.T, c *farCluster) {
+		m := c.on(c.writer, imdgo.WaitForAll())
+		ok(t, m.Set(ctx, "k", 1))
+		var caller sync.WaitGroup
+		caller.Go(func() {
+			ok(t, m.Invalidate(ctx, "k"))
+			wantResults(t, result(c.on(c.reader).Get("k")), "0 false")
+		})
+		time.Sleep(time.Millisecond)
+		c.Stop(c.writer)
+		caller.Wait()
+	}, imdgotest.WithDataDirs(t.TempDir()))
 	// With the longer delay, the reader gets no response from the leader in time, and relies on its own history.
 	for _, delay := range []time.Duration{farDelay, 150 * time.Millisecond} {
 		runFar(t, fmt.Sprint("a running load ", delay, " away"), 3, func(t *testing.T, c *farCluster) {
