@@ -47,8 +47,9 @@ func (a *Aside[K, V]) Get(key K) (value V, found bool) { return a.loader.Get(key
 // most 100 ms for the cluster, and the caller may modify the value afterwards.
 //
 // Fill answers the newest open miss of key. It stores the value if neither the key nor the value's tags have changed
-// since the oldest, and otherwise drops it. A key that stops changing is thus cached again within [WithTimeout], and
-// usually after a few fills that agree. A value that the cluster cannot take stays on this node, as in [Map.GetOrLoad].
+// since the oldest. Otherwise it drops the value, unless so many fills agree on it that one must follow the change. A
+// key that stops changing is thus cached again within [WithTimeout], and usually after a few fills. A value that the
+// cluster cannot take stays on this node, as in [Map.GetOrLoad].
 //
 // Without an open miss, the value may be older or newer than the cached one. Fill then stores nothing, and invalidates
 // the key, unless the leader holds the same value and this node has dropped no different one. So Fill cannot warm a
