@@ -11,7 +11,7 @@ import (
 // which were members.
 type probes struct {
 	byProcess map[process][]*Event
-	ofMembers []*Event                 // those of the metadata group; a partition can work for a process that has been removed
+	ofMembers []*Event                 // not of partitions, which may still serve a removed process
 	nodes     map[string]string        // node names, by node ID
 	firstSeen map[string]time.Duration // when a call first reported each cluster
 }
