@@ -280,7 +280,6 @@ func TestEqualValueRevalidatesEntry(t *testing.T) {
 	for name, opts := range map[string][]option{
 		"plain":              nil,
 		"short RefreshAfter": {func(s *settings) { s.refreshAfter = time.Second }},
-		"long MaxStaleness":  {bounded(time.Hour)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runBothKinds(t, func(f *fixture) {
@@ -295,6 +294,23 @@ func TestEqualValueRevalidatesEntry(t *testing.T) {
 				}
 				f.load("k", "new")
 			}, opts...)
+		})
+	}
+}
+
+func TestRevalidationLastsForMostOfMaxStaleness(t *testing.T) {
+	for _, staleness := range []time.Duration{5 * time.Second, time.Minute, time.Hour} {
+		t.Run(staleness.String(), func(t *testing.T) {
+			runBothKinds(t, func(f *fixture) {
+				f.startLongOutage("k")
+				for range 10 {
+					sleep(staleness / 2)
+					f.load("k", "old")
+					sleep(staleness / 2)
+					f.get("k").want("old")
+					f.wantNoQuery()
+				}
+			}, bounded(staleness))
 		})
 	}
 }

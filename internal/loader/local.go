@@ -19,11 +19,12 @@ import (
 // The cache accounts for this node's own writes, and findLocal for those of the cluster.
 
 // keep deals with the values of calls that the cluster has not taken. Each revalidates its entry if that is equal, and
-// otherwise enters the node-local cache, if this node would see its key change.
+// otherwise enters the node-local cache, if this node would see its key change. With a short MaxStaleness it does both,
+// because a revalidation ends up to a second early.
 func (f *fetch) keep(calls []*call) {
 	for _, c := range calls {
 		isRevalidated := f.revalidate(c)
-		if isRevalidated {
+		if isRevalidated && f.maxStaleness() > local.MaxTTL {
 			continue
 		}
 		added := false
@@ -31,7 +32,8 @@ func (f *fetch) keep(calls []*call) {
 			added = f.addLocal(c, f.newLocalValue(c, local.MaxTTL))
 		}
 		mayHaveEntry := c.Found() || c.period.Outage != 0 // in an outage, the lookup may have missed it
-		if c.isReload || (added && mayHaveEntry) {
+		isNewer := c.isReload || (added && mayHaveEntry)
+		if isNewer && !isRevalidated {
 			f.supersede(c)
 		}
 	}

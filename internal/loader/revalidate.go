@@ -7,7 +7,6 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/node"
 	entries "github.com/inelpandzic/imdgo/internal/store"
 )
@@ -16,10 +15,12 @@ import (
 // notes the start of the load in the entry, and returns the entry for a while longer.
 
 // A revalidation lasts for a random time between these limits, so that keys drift apart. Its start is rounded down to
-// a second, so it ends after 30 to 59 s.
+// a second, so it ends after 30 to 59 s. A MaxStaleness above a minute multiplies them by its number of minutes, up to
+// maxRevalidationFactor, which keeps them far below the range of an [entries.Validation].
 const (
-	minRevalidation = 31 * time.Second
-	maxRevalidation = 59 * time.Second
+	minRevalidation       = 31 * time.Second
+	maxRevalidation       = 59 * time.Second
+	maxRevalidationFactor = 60
 )
 
 // A revalidationClock dates revalidations in the node's own time, because the cluster's may be unknown.
@@ -28,12 +29,11 @@ type revalidationClock struct {
 	latest atomic.Int64 // the second of the latest revalidation; it advances under Group.mu
 }
 
-// revalidate revalidates the entry of c if that holds the loaded value, and reports whether it did. A map with a short
-// MaxStaleness keeps a copy instead, whose age is exact.
+// revalidate revalidates the entry of c if that holds the loaded value, and reports whether it did.
 func (f *fetch) revalidate(c *call) bool {
 	e, found := c.shard.Peek(c.Key)
 	willBeFound := found && (e.Version == c.Version || c.shard.Outage() != 0) // see findRevalidated
-	if !willBeFound || f.maxStaleness() <= local.MaxTTL {
+	if !willBeFound || f.guarantee.Linearizable {
 		return false
 	}
 	stored, err := f.schema.Adapt(e.Format, e.Bytes)
@@ -65,6 +65,7 @@ func (l *loader) revalidationAge(key string, v entries.Validation) (age time.Dur
 	age = l.group.host.Since(clock.origin) - time.Duration(second)*time.Second
 	random := xxhash.Sum64String(key) * uint64(2*second+1) >> 1
 	lifetime := minRevalidation + time.Duration(random)%(maxRevalidation-minRevalidation)
+	lifetime *= min(max(l.guarantee.Staleness/time.Minute, 1), maxRevalidationFactor)
 	return age, age < min(lifetime, l.maxStaleness())
 }
 
