@@ -55,6 +55,10 @@ func (l ledger) checkIn(claim command.Claim) command.Result {
 
 // reportLoss applies a ReportLoss operation.
 func (l ledger) reportLoss(p command.Process, loss command.Loss) command.Result {
+	if loss == command.ProcessVanished {
+		l.retire(map[command.Process]bool{p: true})
+		return command.Result{Code: command.Applied}
+	}
 	c := l.edit()
 	start := l.state.clock
 	if in, ok := c.CheckInOf(p.Origin); ok {

@@ -42,6 +42,7 @@ func describeCoverage(c *Coverage) string {
 func TestCheckIns(t *testing.T) {
 	a, b := process("a", 1), process("b", 2)
 	recovered := command.AppendCheckIn(nil, timeout, command.Claim{Process: a, Cluster: 2, Through: 100 * second})
+	vanished := command.AppendReportLoss(nil, timeout, b, command.ProcessVanished)
 	// a and b have checked in at 10 s, and a again at 20 s. The operations follow at 100 s.
 	for name, test := range map[string]struct {
 		ops  []op
@@ -54,6 +55,7 @@ func TestCheckIns(t *testing.T) {
 		"a check-out":           {[]op{checkOut(b), retireAll(b)}, "through 20"},
 		"a new process":         {[]op{checkOut(a), checkOut(b), checkIn(process("c", 3), 0)}, "through 100"},
 		"a removed process":     {[]op{retireAll(b), retireAll(b)}, "through 20, b 10-100"},
+		"a vanished process":    {[]op{vanished, vanished}, "through 20, b 10-100"},
 		"a restarted process":   {[]op{checkIn(process("b", 3), 0)}, "through 20, b 10-100"},
 		"a rejoined process":    {[]op{checkIn(process("b2", 2), 15*second), retireAll(b)}, "through 15"},
 		"a reported loss":       {[]op{reportLoss(a)}, "through 10, a 20-100"},

@@ -106,6 +106,13 @@ func (n *Node) Process() command.Process {
 	return command.Process{Member: n.ID(), Origin: n.metadata.Origin}
 }
 
+// IsPredecessor reports whether p is another process that has used this node's address. With a data directory, it is
+// always false: p may then be a member that has moved, and a restarted process keeps its member ID anyway.
+func (n *Node) IsPredecessor(p command.Process) bool {
+	addr, _, err := transport.NodeID(p.Member).Split()
+	return err == nil && addr == n.cfg.Name && p.Origin != n.metadata.Origin && n.cfg.DataDir == ""
+}
+
 // IsLeader reports whether this node leads the metadata group.
 func (n *Node) IsLeader() bool {
 	r := n.metadata.Replica()

@@ -169,7 +169,6 @@ func TestNestedLoadReloadsImmediately(t *testing.T) {
 	crash := func(s *priceService) (survivor string) {
 		survivor = s.Leader().Name
 		s.crashAfterCommit()
-		time.Sleep(2 * time.Second)
 		return survivor
 	}
 	playStories(t, map[string]priceStory{

@@ -4,7 +4,8 @@
 //   - [Confirmations] extends the evidence to the partitions that the process reads.
 //   - A [Reporter] logs which member causes reloads.
 //
-// The check-in of a process that has vanished becomes a gap when package registry retires that process.
+// The check-in of a process that has vanished becomes a gap when package registry retires that process, or
+// when its successor checks in.
 package checkin
 
 import (
@@ -49,6 +50,8 @@ type Node interface {
 	Cluster() uint64
 	// ClusterChanges returns how often the node has moved from one cluster to another.
 	ClusterChanges() uint64
+	// IsPredecessor reports whether this process has taken the place of another member.
+	IsPredecessor(command.Process) bool
 	// Time returns the cluster time, or false if it is unknown.
 	Time() (int64, bool)
 	// Outage returns a nonzero number while the metadata group has no reachable leader.
@@ -152,8 +155,27 @@ func (c *Client) checkIn(ctx context.Context) error {
 	if err := c.submitClaim(ctx, claim); err != nil {
 		return err
 	}
+	if !c.HasCheckedIn() {
+		if err := c.reportPredecessors(ctx); err != nil {
+			return err
+		}
+	}
 	c.cluster = claim.Cluster
 	c.checkedIn.Store(true)
+	return nil
+}
+
+// reportPredecessors ends the gap of a predecessor that has crashed, which the leader would do only seconds later. Once
+// the restarted program is ready, its load functions thus build on no stale value.
+func (c *Client) reportPredecessors(ctx context.Context) error {
+	for _, in := range c.node.Coverage().CheckIns {
+		if !c.node.IsPredecessor(in.Process) {
+			continue
+		}
+		if err := c.submitLoss(ctx, in.Process, command.ProcessVanished); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -223,14 +245,17 @@ func (c *Client) reportLoss(ctx context.Context, loss command.Loss, count uint64
 	if count == *reported {
 		return nil
 	}
-	self := c.node.Process()
-	err := c.submit(ctx, func(dst []byte, timeout uint64) []byte {
-		return command.AppendReportLoss(dst, timeout, self, loss)
-	})
+	err := c.submitLoss(ctx, c.node.Process(), loss)
 	if err == nil {
 		*reported = count
 	}
 	return err
+}
+
+func (c *Client) submitLoss(ctx context.Context, p command.Process, loss command.Loss) error {
+	return c.submit(ctx, func(dst []byte, timeout uint64) []byte {
+		return command.AppendReportLoss(dst, timeout, p, loss)
+	})
 }
 
 func (c *Client) submit(ctx context.Context, encode forward.Encode) error {

@@ -90,6 +90,8 @@ func (n *fakeNode) Time() (int64, bool)      { return int64(time.Since(n.start))
 func (n *fakeNode) Outage() uint64           { return read(n, &n.outage) }
 func (n *fakeNode) Dropped() uint64          { return read(n, &n.dropped) }
 
+func (n *fakeNode) IsPredecessor(command.Process) bool { return false }
+
 func (n *fakeNode) Pending() (int, time.Duration) {
 	if at := read(n, &n.oldestAt); !at.IsZero() {
 		return 1, time.Since(at)
