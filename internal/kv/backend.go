@@ -94,7 +94,7 @@ type partitionBackend struct {
 	target command.Target
 	leases *lease.Client
 
-	confirmation *checkin.Confirmation
+	watermark *checkin.Watermark
 }
 
 func (b *partitionBackend) lookup(ctx context.Context, key string, g node.Guarantee) (group.Entry, error) {

@@ -61,7 +61,7 @@ func (s *Store) ApplyCheckIns(ctx context.Context) error {
 	if err := s.node.Reads.Barrier(ctx); err != nil {
 		return err
 	}
-	s.confirmations.Renew(ctx)
+	s.watermarks.Renew(ctx)
 	return nil
 }
 

@@ -41,7 +41,7 @@ func (m *Map) DoubtFrom(s *Shard, key string, stored int64) int64 {
 	}
 	covered := m.Store.node.Coverage().Covered(stored - s.gapMargin())
 	if b, ok := s.backend.(*partitionBackend); ok {
-		covered = min(covered, b.confirmation.Through())
+		covered = min(covered, b.watermark.Through())
 	}
 	return fsm.DoubtFrom(key, stored, covered, max(fsm.StalenessBound, m.guarantee.Staleness))
 }

@@ -48,7 +48,7 @@ type Store struct {
 	invalidations *invalidation.Queue
 	watchers      *watch.Registry
 	checkIns      *checkin.Client // nil if no invalidation can be lost
-	confirmations *checkin.Confirmations
+	watermarks    *checkin.Watermarks
 	reloads       checkin.Reporter
 
 	numWaiting atomic.Int64 // the calls that wait for the other members, or are about to
@@ -93,7 +93,7 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 		IsExpired: n.Expired, Fail: s.Fail}
 	s.registry = registry.NewClient(n, &registryReplicas{n}, n.MetadataState().Registry, s.Log, &s.LogLimiter)
 	s.Go(func() { s.registry.Run(s.closing) })
-	s.confirmations = &checkin.Confirmations{Node: n, Closing: s.closing, Go: s.Go}
+	s.watermarks = &checkin.Watermarks{Node: n, Closing: s.closing, Go: s.Go}
 	if cfg.Listener != nil || cfg.DataDir != "" { // otherwise the entries do not outlive their only writer
 		s.startCheckIns()
 	}

@@ -24,8 +24,8 @@ func (p *fakePartition) CatchUp(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func newConfirmations(t *testing.T, n *fakeNode) *Confirmations {
-	return &Confirmations{Node: n, Closing: t.Context(), Go: func(f func()) bool {
+func newWatermarks(t *testing.T, n *fakeNode) *Watermarks {
+	return &Watermarks{Node: n, Closing: t.Context(), Go: func(f func()) bool {
 		go f()
 		return true
 	}}
@@ -33,15 +33,15 @@ func newConfirmations(t *testing.T, n *fakeNode) *Confirmations {
 
 func TestOnlyAPartitionThatCannotCatchUpFallsBehind(t *testing.T) {
 	run(t, func(t *testing.T, n *fakeNode, _ *Client) {
-		cs := newConfirmations(t, n)
+		ws := newWatermarks(t, n)
 		var healthy, lagging, unused fakePartition
 		lagging.hangs.Store(true)
-		cs.Of(&unused)
-		n.wantAge(cs.Of(&healthy).Through(), 0)
-		n.wantAge(cs.Of(&lagging).Through(), 0)
+		ws.Of(&unused)
+		n.wantAge(ws.Of(&healthy).Through(), 0)
+		n.wantAge(ws.Of(&lagging).Through(), 0)
 		advance(time.Minute)
-		n.wantAge(cs.Of(&lagging).Through(), time.Minute)
-		if behind := time.Duration(n.Coverage().Through - cs.Of(&healthy).Through()); behind > 2*interval {
+		n.wantAge(ws.Of(&lagging).Through(), time.Minute)
+		if behind := time.Duration(n.Coverage().Through - ws.Of(&healthy).Through()); behind > 2*interval {
 			t.Errorf("the healthy partition is %v behind the check-ins", behind)
 		}
 		if unused.catchUps.Load() > 0 || healthy.catchUps.Load() > 13 {
@@ -49,18 +49,18 @@ func TestOnlyAPartitionThatCannotCatchUpFallsBehind(t *testing.T) {
 		}
 		lagging.hangs.Store(false)
 		advance(interval + 2*tick)
-		n.wantAge(cs.Of(&lagging).Through(), 2*tick)
+		n.wantAge(ws.Of(&lagging).Through(), 2*tick)
 	})
 }
 
 func TestFirstReadInAClusterTrustsTheLastContact(t *testing.T) {
 	run(t, func(t *testing.T, n *fakeNode, _ *Client) {
 		p := &fakePartition{silence: time.Minute}
-		c := newConfirmations(t, n).Of(p)
-		n.wantAge(c.Through(), time.Minute)
+		w := newWatermarks(t, n).Of(p)
+		n.wantAge(w.Through(), time.Minute)
 		advance(0)
-		n.wantAge(c.Through(), 0)
+		n.wantAge(w.Through(), 0)
 		n.locked(func() { n.cluster++ }) // whose time is another
-		n.wantAge(c.Through(), time.Minute)
+		n.wantAge(w.Through(), time.Minute)
 	})
 }

@@ -19,20 +19,20 @@ type Partition interface {
 	UpdateContact() time.Time
 }
 
-// Confirmations tracks up to which time this node's reads of each partition include all invalidations. It costs
+// Watermarks tracks up to which time this node's reads of each partition include all invalidations. It costs
 // nothing until that is first needed. It is safe for concurrent use.
-type Confirmations struct {
+type Watermarks struct {
 	Node    Node
 	Closing context.Context
 	Go      func(func()) bool // starts a goroutine, which stops when Closing is canceled
 
 	start sync.Once
 	mu    sync.Mutex
-	all   []*Confirmation
+	all   []*Watermark
 }
 
-// A Confirmation is the part of [Confirmations] for one partition.
-type Confirmation struct {
+// A Watermark is the part of [Watermarks] for one partition.
+type Watermark struct {
 	node      Node
 	partition Partition
 	activate  func()
@@ -46,70 +46,70 @@ type evidence struct {
 	isAssumed bool // from the contact with the leader, which does not rule out lag
 }
 
-// Of returns the confirmation of a partition.
-func (cs *Confirmations) Of(p Partition) *Confirmation {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	if i := slices.IndexFunc(cs.all, func(c *Confirmation) bool { return c.partition == p }); i >= 0 {
-		return cs.all[i]
+// Of returns the watermark of a partition.
+func (ws *Watermarks) Of(p Partition) *Watermark {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	if i := slices.IndexFunc(ws.all, func(w *Watermark) bool { return w.partition == p }); i >= 0 {
+		return ws.all[i]
 	}
-	c := &Confirmation{node: cs.Node, partition: p, activate: cs.activate}
-	cs.all = append(cs.all, c)
-	return c
+	w := &Watermark{node: ws.Node, partition: p, activate: ws.activate}
+	ws.all = append(ws.all, w)
+	return w
 }
 
-func (cs *Confirmations) activate() {
-	cs.start.Do(func() {
-		cs.Go(func() { wait.Every(cs.Closing, tick, cs.Renew) })
+func (ws *Watermarks) activate() {
+	ws.start.Do(func() {
+		ws.Go(func() { wait.Every(ws.Closing, tick, ws.Renew) })
 	})
 }
 
-// Renew renews the confirmations that are in use and due.
-func (cs *Confirmations) Renew(ctx context.Context) {
+// Renew renews the watermarks that are in use and due.
+func (ws *Watermarks) Renew(ctx context.Context) {
 	// The time is read first. An invalidation that a check-in covers was committed before that check-in, and so before
 	// the reads below.
-	next := &evidence{cluster: cs.Node.Cluster(), through: cs.Node.Coverage().Through}
-	due := cs.due(next)
-	if len(due) == 0 || cs.Node.Outage() != 0 {
+	next := &evidence{cluster: ws.Node.Cluster(), through: ws.Node.Coverage().Through}
+	due := ws.due(next)
+	if len(due) == 0 || ws.Node.Outage() != 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, interval)
 	defer cancel()
-	panics.ForEach(due, func(_ int, c *Confirmation) error {
-		err := c.partition.CatchUp(ctx)
+	panics.ForEach(due, func(_ int, w *Watermark) error {
+		err := w.partition.CatchUp(ctx)
 		if err == nil { // otherwise the evidence ages, which is all that a failure means
-			c.last.Store(next)
+			w.last.Store(next)
 		}
 		return err
 	})
 }
 
-func (cs *Confirmations) due(next *evidence) (due []*Confirmation) {
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	for _, c := range cs.all {
-		last := c.last.Load()
+func (ws *Watermarks) due(next *evidence) (due []*Watermark) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	for _, w := range ws.all {
+		last := w.last.Load()
 		if last == nil || last.cluster != next.cluster {
 			continue
 		}
 		if last.isAssumed || isLaterInterval(next.through, last.through) {
-			due = append(due, c)
+			due = append(due, w)
 		}
 	}
 	return due
 }
 
 // Through returns the time before which this node's reads of the partition include all invalidations, gaps apart.
-func (c *Confirmation) Through() int64 {
-	cluster := c.node.Cluster()
-	last := c.last.Load()
+func (w *Watermark) Through() int64 {
+	cluster := w.node.Cluster()
+	last := w.last.Load()
 	if last != nil && last.cluster == cluster {
 		return last.through
 	}
-	// The first read cannot wait for a confirmation, and must not reload, or each rolling restart would.
-	silence := time.Since(c.partition.UpdateContact())
-	assumed := &evidence{cluster: cluster, through: c.node.Coverage().Through - int64(silence), isAssumed: true}
-	c.last.CompareAndSwap(last, assumed)
-	c.activate()
+	// The first read cannot wait for a renewal, and must not reload, or each rolling restart would.
+	silence := time.Since(w.partition.UpdateContact())
+	assumed := &evidence{cluster: cluster, through: w.node.Coverage().Through - int64(silence), isAssumed: true}
+	w.last.CompareAndSwap(last, assumed)
+	w.activate()
 	return assumed.through
 }
