@@ -25,7 +25,7 @@ func TestClusterCommand(t *testing.T) {
 	cluster := start(t, cmd)
 	awaitOutput := func(text string, count int) {
 		t.Helper()
-		imdgotest.Eventually(t, 5*patience, func() error { // includes the build
+		imdgotest.Eventually(t, 5*waitTimeout, func() error { // includes the build
 			if strings.Count(cluster.output(t), text) < count {
 				return fmt.Errorf("the output does not contain %q %d times", text, count)
 			}

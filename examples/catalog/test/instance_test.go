@@ -53,7 +53,7 @@ func startInstances(t *testing.T, databaseURL string) []*instance {
 }
 
 func (in *instance) awaitReady(t *testing.T) {
-	imdgotest.Eventually(t, patience, func() error {
+	imdgotest.Eventually(t, waitTimeout, func() error {
 		_, err := request(http.MethodGet, in.addr, "/startupz", "")
 		return err
 	})
@@ -97,7 +97,7 @@ func (in *instance) product(method, id string) (revision int64, err error) {
 	return p.Revision, err
 }
 
-var client = &http.Client{Timeout: patience, Transport: &http.Transport{MaxIdleConnsPerHost: 16}}
+var client = &http.Client{Timeout: waitTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 16}}
 
 // request returns the body of the response. Any status but 200 is an error.
 func request(method, addr, path, body string) (string, error) {

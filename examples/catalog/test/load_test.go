@@ -137,7 +137,7 @@ func (l *load) awaitProgress() {
 		return n
 	}
 	before := count()
-	imdgotest.Eventually(l.t, patience, func() error {
+	imdgotest.Eventually(l.t, waitTimeout, func() error {
 		n := count() - before
 		if n < rounds {
 			return fmt.Errorf("%d of %d probes have found the cluster healthy", n, rounds)

@@ -58,7 +58,7 @@ func startPostgres(t *testing.T) postgres {
 	db, err := sql.Open("pgx", url)
 	must(t, err)
 	t.Cleanup(func() { db.Close() })
-	imdgotest.Eventually(t, patience, db.Ping)
+	imdgotest.Eventually(t, waitTimeout, db.Ping)
 	return postgres{url, db}
 }
 
@@ -100,7 +100,7 @@ func (p postgres) holdUpdate(t *testing.T, id string, send func()) (release func
 	var holder int
 	must(t, tx.QueryRow(`SELECT pg_backend_pid() FROM products WHERE id = $1 FOR UPDATE`, id).Scan(&holder))
 	go send()
-	imdgotest.Eventually(t, patience, func() error {
+	imdgotest.Eventually(t, waitTimeout, func() error {
 		const blocked = `SELECT pid FROM pg_stat_activity WHERE $1 = ANY(pg_blocking_pids(pid))`
 		return p.db.QueryRow(blocked, holder).Scan(new(int))
 	})
@@ -109,7 +109,7 @@ func (p postgres) holdUpdate(t *testing.T, id string, send func()) (release func
 
 // awaitRevision waits until a revision of a product is committed.
 func (p postgres) awaitRevision(t *testing.T, id string, revision int64) {
-	imdgotest.Eventually(t, patience, func() error {
+	imdgotest.Eventually(t, waitTimeout, func() error {
 		var got int64
 		err := p.db.QueryRow(`SELECT revision FROM products WHERE id = $1`, id).Scan(&got)
 		if err == nil && got != revision {

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// patience bounds each wait. The awaited events usually take a small fraction of it.
-const patience = time.Minute
+// waitTimeout bounds each wait. The awaited events usually take a small fraction of it.
+const waitTimeout = time.Minute
 
 // loadPattern matches the line that the service logs for each load.
 var loadPattern = regexp.MustCompile(`.* from the database\n`)
@@ -121,8 +121,8 @@ func (p *process) awaitSuccess(t *testing.T) {
 	t.Helper()
 	select {
 	case <-p.exited:
-	case <-time.After(patience):
-		t.Fatalf("%s has not exited after %v", p, patience)
+	case <-time.After(waitTimeout):
+		t.Fatalf("%s has not exited after %v", p, waitTimeout)
 	}
 	if !p.ProcessState.Success() {
 		t.Fatalf("%s: %v", p, p.ProcessState)

@@ -107,7 +107,7 @@ func checkShutdownDrains(t *testing.T, db postgres, in *instance) {
 		result <- err
 	})
 	must(t, in.Process.Signal(syscall.SIGTERM))
-	imdgotest.Eventually(t, patience, func() error {
+	imdgotest.Eventually(t, waitTimeout, func() error {
 		conn, err := net.Dial("tcp", in.addr)
 		if err != nil {
 			return nil
