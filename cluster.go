@@ -19,12 +19,11 @@ type Cluster struct{ cache *Cache }
 // over HTTP.
 func (c *Cache) Cluster() *Cluster { return &Cluster{c} }
 
-// Members returns all members, including unreachable ones. The result is empty until this node
-// belongs to a cluster.
+// Members returns all members, including unreachable ones. The result is empty until this node belongs to a
+// cluster.
 //
-// The data is the leader's, and at most 2 s old. On a non-voter, lag and memory usage can be older:
-// by 1 s with 20 members, and by 2 s with 30. Without a known leader, Members returns this node's
-// own view.
+// The data is the leader's, and at most 2 s old, although on a non-voter, lag and memory usage can be older.
+// Without a known leader, Members returns this node's own view.
 func (c *Cluster) Members() []monitor.Member {
 	return c.cache.status.Members()
 }
@@ -156,13 +155,12 @@ func (c *Cluster) Recover(ctx context.Context) error {
 	return c.cache.manager.Recover(guard.Context(ctx))
 }
 
-// Verify checks that all reachable replicas hold the same entries, and returns their hashes. The
-// replicas are hashed at the same log index, so Verify works under load. Hashing takes about 0.2 µs
-// per entry, and blocks writes.
+// Verify checks that all reachable replicas hold the same entries, and returns their hashes. The replicas are
+// hashed at the same log index, so Verify works under load, but writes block while a replica is hashed.
 //
-// Verify returns [ErrTimeout] if a node does not report its hash in time. It returns [ErrDiverged]
-// if two replicas differ, which means a bug in imdgo or faulty memory: stop the node that disagrees
-// with the others, delete its data directory, restart it, and report the bug.
+// Verify returns [ErrTimeout] if a node does not report its hash in time. It returns [ErrDiverged] if two
+// replicas differ, which means a bug in imdgo or faulty memory: stop the node that disagrees with the others,
+// delete its data directory, restart it, and report the bug.
 func (c *Cluster) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, err error) {
 	return c.cache.manager.Verify(guard.Context(ctx))
 }

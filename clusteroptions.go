@@ -21,38 +21,28 @@ import (
 // DefaultPort is the port of an address that does not specify one.
 const DefaultPort = discovery.DefaultPort
 
-// WithMembers sets the seeds: the addresses of the nodes that bootstrap the cluster. Pass the same
-// list to all nodes, which can then start in any order. An address is host or host:port, where host
-// is a name or an IP address and the port defaults to 6701. Empty addresses and surrounding spaces
-// are ignored.
+// WithMembers sets the seeds: the addresses of the nodes that form the cluster. Pass the same list to all
+// nodes, which can then start in any order. An address is host or host:port, where host is a name or an IP
+// address and the port defaults to 6701. Empty addresses and surrounding spaces are ignored.
 //
-// Without members, the cache is a single node, and opens no port unless [WithBindAddr] is set. New
-// logs a warning if the list is given but empty.
+//	imdgo.WithMembers("app1", "app2", "app3:7000")
 //
-// Each node finds itself in the list by its IP address, or by its host name if the names do not
-// resolve yet. If its listed address is not on a local interface, as behind NAT, also pass that
-// address to [WithAdvertiseAddr].
+// Each node finds itself in the list by its IP address, or by its host name if the names do not resolve yet.
+// If its listed address is not on a local interface, as behind NAT, also pass that address to
+// [WithAdvertiseAddr].
 //
-// # DNS discovery
+// If the addresses are dynamic, as in Kubernetes, use DNS discovery, which requires [WithBootstrapQuorum].
+// "dns:host:port" stands for every IP address of host, as with a headless service. "srv:name" stands for
+// every target of an SRV record. The names need not resolve when New is called.
 //
-// "dns:host:port" stands for every IP address of host, as with a headless service in Kubernetes.
-// "srv:name" stands for every target of an SRV record, with port 6701 if a target's port is 0. Both
-// forms require [WithBootstrapQuorum].
+// Nodes outside the list can join with the same list, and their own address in [WithBindAddr]. They hold all
+// entries, and can read and write. With three or more seeds, they never become voters, so losing them does
+// not affect the quorum.
 //
-// The names need not resolve when New is called. They are resolved again while nodes are missing,
-// and at least every 30 s. The responses of the last minute are merged, because some DNS servers
-// return only a subset each time, and a failed lookup keeps the known addresses.
+// Without members, the cache is a single node, and opens no port unless WithBindAddr is set. New logs a
+// warning if the list is given but empty.
 //
-// # Nodes outside the list
-//
-// Other nodes can join with the same list, and their own address in [WithBindAddr]. They hold all
-// entries, and can read and write. With three or more seeds, they never become voters, so losing
-// them does not affect the quorum. With one or two seeds, they can. With such a short list, or with
-// DNS discovery, a node waits 2.5 s before it bootstraps a cluster, in case an existing one
-// contacts it.
-//
-// To change the list of a running cluster, change one address per deployment. See
-// docs/configuration.md, which also describes the migration from a list to DNS discovery.
+// To change the list of a running cluster, change one address per deployment; see docs/configuration.md.
 func WithMembers(addrs ...string) Option {
 	list, err := discovery.ParseList(addrs)
 	return option(func(s *config.Config) error {
@@ -98,22 +88,21 @@ func WithAdvertiseAddr(addr string) Option {
 	})
 }
 
-// WithBootstrapQuorum sets how many nodes must agree to bootstrap a cluster, or to resume one that
-// has lost its quorum. It is required with DNS discovery; see [WithMembers]. Use the same value on all
-// nodes.
+// WithBootstrapQuorum sets how many nodes must agree to bootstrap a cluster, or to resume one that has lost
+// its quorum. It is required with DNS discovery, and rarely needed otherwise; see [WithMembers]. Use the same
+// value on all nodes.
 //
-// With a static list, n must be more than half of its length, and at most all of it. The option can
-// only raise the default, which intersects every majority of the voters: with the default of
-// [WithMaxVoters], a majority of the list, or all but two of seven or more addresses.
+// With DNS discovery, choose a majority of the minimum number of nodes: 2 for an autoscaler with 3 to 30
+// pods. The nodes that agree must also be a majority of those that DNS returns. docs/design/failures.md lists
+// the cases in which two clusters can still form; they merge when they meet. A value above half of the
+// maximum also protects against incomplete DNS responses, but no cluster forms while fewer than n nodes run.
 //
-// With DNS discovery, choose a majority of the minimum number of nodes: 2 for an autoscaler with 3
-// to 30 pods. The nodes that agree must also be a majority of those that DNS has returned during
-// the last 2.5 s. docs/design/failures.md lists the cases in which two clusters can still form; they
-// merge when they meet. A value above half of the maximum also protects against incomplete DNS
-// responses, but no cluster forms while fewer than n nodes run.
+// Voters are then chosen from the nodes in the DNS response. Other nodes, such as jobs, are promoted only
+// temporarily, while there are fewer than n voters.
 //
-// With DNS discovery, voters are chosen from the nodes in the DNS response. Other nodes, such as
-// jobs, are promoted only temporarily, while there are fewer than n voters.
+// With a static list, n must be more than half of its length, and at most all of it. The option can only
+// raise the default, which intersects every majority of the voters: with the default of [WithMaxVoters], a
+// majority of the list, or all but two of seven or more addresses.
 func WithBootstrapQuorum(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 {
@@ -300,29 +289,21 @@ func WithSecret(secrets ...string) Option {
 	})
 }
 
-// WithTLS authenticates and encrypts all connections between nodes with mutual TLS 1.3. Set it on
-// all nodes: a node with TLS and one without reject each other. [WithSecret] offers the same
-// protection without certificates.
+// WithTLS authenticates and encrypts all connections between nodes with mutual TLS 1.3. Use it if your
+// organization has a CA; [WithSecret] offers the same protection without certificates. Set it on all nodes,
+// because a node with TLS and one without reject each other.
 //
 // c must set RootCAs to the CA that signs the nodes' certificates, and Certificates to this node's
-// certificate. New copies c, and rejects a configuration that does not verify peers, such as one
-// with InsecureSkipVerify.
+// certificate. New copies c, and rejects a configuration that does not verify peers, such as one with
+// InsecureSkipVerify.
 //
-// # Names
+// A node's certificate must be valid for its name. That is ServerName if set, and otherwise the node's host
+// in the list of members, or the host of [WithAdvertiseAddr] if it is not listed. Set ClientCAs if a CA other
+// than RootCAs signs the nodes' client certificates. The names in those certificates are not checked.
 //
-// A node's certificate must be valid for its name. That is ServerName if set, and otherwise the
-// node's host in the list of members, or the host of [WithAdvertiseAddr] if it is not listed.
-//
-// Set ClientCAs if a CA other than RootCAs signs the nodes' client certificates. The names in those
-// certificates are not checked.
-//
-// # Rotation
-//
-// To replace certificates without a restart, set both GetCertificate and GetClientCertificate,
-// because nodes dial each other in both directions. They are called for each new connection.
-// GetConfigForClient is also supported.
-//
-// # Rejected connections
+// To replace certificates without a restart, set both GetCertificate and GetClientCertificate, because nodes
+// dial each other in both directions. They are called for each new connection. GetConfigForClient is also
+// supported.
 //
 // A failed handshake is logged at most once a minute per address, and counted in [Stats]. See
 // docs/security.md for how to create and rotate certificates.
@@ -349,7 +330,7 @@ func WithInsecure() Option {
 //
 // With two replicas, an acknowledged write survives the loss of any node. With three, it also
 // survives the loss of a second node before the first replica is rebuilt, provided that the leader has
-// reacted to the first, which usually takes about 50 ms. With one, a node's partitions are lost with it.
+// reacted to the first. With one, a node's partitions are lost with it.
 func WithReplicationFactor(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 || n > partition.MaxReplicationFactor {

@@ -40,29 +40,28 @@ func (c Consistency) applyRead(s *node.Guarantee) error {
 
 func (c Consistency) applyMap(s *kv.MapOptions) error { return c.applyRead(&s.Read) }
 
-// MaxStaleness bounds how stale a read may be. By default, the bound is a minute for GetOrLoad, and there is none for
-// Get. With MaxStaleness(5*time.Second), a read misses at most the writes of the last 5 seconds. It is a [ReadOption],
-// which must not be negative, and a [MapOption], which must be at least one second.
+// MaxStaleness bounds how stale a read may be. By default, the bound is a minute for GetOrLoad, and there is
+// none for Get. With MaxStaleness(5*time.Second), a read misses at most the writes of the last 5 seconds. It
+// is a [ReadOption], which must not be negative, and a [MapOption], which must be at least one second.
 //
-// If this node has been in contact with a quorum recently enough, a read of a [Map] is local. Otherwise, and always in
-// a [PartitionedMap], it takes a round trip, like a [Linearizable] read, and returns [ErrStale] if no quorum responds
-// in time.
+// If this node has been in contact with a quorum recently enough, a read of a [Map] is local. Otherwise, and
+// always in a [PartitionedMap], it takes a round trip, like a [Linearizable] read, and returns [ErrStale] if
+// no quorum responds in time.
 //
 // # As a map option
 //
-// No lookup returns an entry that was removed or replaced longer ago than the bound. While this node cannot prove that:
+// No lookup returns an entry that was removed or replaced longer ago than the bound. Choose 3 s or more, so
+// that an election causes no misses. While this node cannot prove that it is within the bound, as just after
+// the map is opened:
 //   - Get, GetMany and TTL of a Map miss, without waiting.
 //   - GetOrLoad and GetOrLoadMany load the value, and use it for at most the bound.
 //   - GetEntry, Snapshot, and Get, GetMany and TTL of a PartitionedMap wait for a quorum, as above.
 //
 // All, Len, Watch and GetEntry with [Eventual] ignore the bound.
 //
-// If an invalidation never reaches the cluster, GetOrLoad reloads within a minute, even if the bound is shorter. A
-// longer bound replaces that minute, except for calls from a load function: use one for values that are expensive or
-// never change.
-//
-// Once a Map with this option is open, the node contacts a quorum four times per bound, in the background; Get may miss
-// until the first response. With a bound of 3 s or more, one election causes no misses.
+// If an invalidation never reaches the cluster, GetOrLoad reloads within a minute, even if the bound is
+// shorter. A longer bound replaces that minute, except for calls from a load function. Use one to avoid
+// reloading values that are expensive or never change.
 type MaxStaleness time.Duration
 
 func (m MaxStaleness) applyRead(s *node.Guarantee) error {

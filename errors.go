@@ -4,13 +4,22 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
-// Match errors with [errors.Is]. A returned error also names the operation that failed, and matches
-// the context's error if the context was done.
+// Test for these errors with [errors.Is], because a returned error also names the operation that failed. If
+// the context was done, it matches the context's error too.
 //
-// A write to a map that returns an error was not applied, and never will be, unless the error
-// matches ErrUnknownOutcome, is a [*PartialError], or reports that the node itself has failed.
+// A write that returns an error was not applied, and never will be, with three exceptions: the error matches
+// ErrUnknownOutcome, is a [*PartialError], or reports that the node itself has failed. One error can match
+// several of these, so check ErrUnknownOutcome first:
+//
+//	switch err := m.Set(ctx, key, value); {
+//	case errors.Is(err, imdgo.ErrUnknownOutcome):
+//		// The value may or may not be stored.
+//	case errors.Is(err, imdgo.ErrNoLeader), errors.Is(err, imdgo.ErrTimeout):
+//		// The value was not stored.
+//	}
 var (
-	// ErrNotFound is returned when an entry or a map does not exist.
+	// ErrNotFound is returned when an entry or a map does not exist. A load function returns
+	// it, or wraps it, to report that the source has no such key; see [Map.GetOrLoad].
 	ErrNotFound = errs.ErrNotFound
 	// ErrClosed is returned when the cache is closing or closed, or its node has stopped after a
 	// failure.

@@ -15,24 +15,20 @@ import (
 	"github.com/inelpandzic/imdgo/internal/store"
 )
 
-// A MapOption configures a map when it is opened. The options are [TTL], [TTLFunc], [TagsFunc],
-// [MaxIdle], [RefreshAfter], [MaxEntries], [MaxBytes], [EvictionPolicy], [Codec], [CopyOnRead],
-// [SchemaVersion], [WaitForAll], [Consistency] and [MaxStaleness].
+// A MapOption configures a map when it is opened. There are options for:
+//   - expiry: [TTL], [TTLFunc], [MaxIdle] and [RefreshAfter];
+//   - size: [MaxEntries], [MaxBytes] and [EvictionPolicy];
+//   - values: [SchemaVersion], [Codec], [CopyOnRead] and [TagsFunc];
+//   - consistency: [WaitForAll], [Consistency] and [MaxStaleness].
 //
-// TTL, MaxEntries, MaxBytes and EvictionPolicy are replicated: the cluster keeps one value of each
-// per map, and MaxIdle takes the place of TTL. Opening a map declares them for the life of the
-// process. Each option takes the value that was declared last by a process that is still a member. If
-// members have the map open and none of them declares the option, it returns to its default; a map that
-// no member has open keeps its options. This holds before a [Map]'s first write, and within seconds
-// after a member is gone. While members disagree, [Cluster.Problems] reports map_options_mismatch.
-// Within one process, the last value wins too, and a warning is logged. [Cluster.Configure] overrides the
-// declared values.
+// TTL (or MaxIdle in its place), MaxEntries, MaxBytes and EvictionPolicy are replicated: the cluster keeps
+// one value of each per map. The other options apply only to calls through the returned map.
 //
-// Two cases take longer. A process that uses the default map without options counts from its first
-// write to it. And when several members restart from their data directories, each one's previous
-// options last until it opens the map again, or has run for about four seconds.
-//
-// The other options apply only to calls through the returned map.
+// Opening a map declares its replicated options for the life of the process. If members disagree, as during a
+// deployment, the last declaration by a current member wins, and [Cluster.Problems] reports
+// map_options_mismatch. Within one process, the last value wins too, and a warning is logged. An option
+// returns to its default if members have the map open and none of them declares it. A map that no member has
+// open keeps its options. [Cluster.Configure] overrides the declared values.
 type MapOption interface{ applyMap(*kv.MapOptions) error }
 
 // A WriteOption configures a single write. The only one is [TTL].
@@ -44,12 +40,15 @@ type WriteOption interface {
 // They replace the map's default, and if there are several, the read satisfies all of them.
 type ReadOption interface{ applyRead(*node.Guarantee) error }
 
-// TTL is the time to live of an entry. As a [WriteOption], it applies to the entries that are
-// written. As a [MapOption], it is the default for writes without a TTL, and does not affect
-// existing entries.
+// TTL is the time to live of an entry. As a [MapOption], it is the default for writes without a TTL, and does
+// not affect existing entries. As a [WriteOption], it applies to the entries that are written:
 //
-// TTL(0) means that entries do not expire, and overrides all defaults. A negative TTL is invalid.
-// A TTL starts when its write is applied. It needs a unit: TTL(300) is 300 ns, and logs a warning.
+//	err := sessions.Set(ctx, id, s, imdgo.TTL(30*time.Minute))
+//
+// TTL(0) means that entries do not expire, and overrides all defaults. A negative TTL is invalid. A TTL
+// starts when its write is applied. It needs a unit: TTL(300) is 300 ns, and logs a warning.
+//
+// To compute the TTL from the value, use [TTLFunc]. To keep entries while they are used, use [MaxIdle].
 type TTL time.Duration
 
 func (t TTL) applyWrite(s kv.WriteOptions) kv.WriteOptions {
@@ -65,22 +64,22 @@ func (t TTL) applyMap(s *kv.MapOptions) error {
 	return kv.CheckTTL(time.Duration(t))
 }
 
-// TTLFunc returns a [MapOption] that computes the TTL of each entry that is written through this map
-// without a TTL of its own, including loaded and refreshed values. If f returns zero or less, the value
-// is not cached: callers of GetOrLoad still get it, and a previous entry is removed. Use it for tokens
-// with an expiry, for Cache-Control, to remember a missing row briefly, or to add jitter.
+// TTLFunc returns a [MapOption] that computes the TTL of each entry from its key and value. Use it for tokens
+// with an expiry, for Cache-Control, to remember a missing row briefly, or to add jitter:
 //
-// f runs on the writing node, and must be safe for concurrent use. If it panics, so does the caller, as
-// with a load function. If the map also has a [TTL], that is the upper bound, and applies to writes that
-// do not run f, such as an operator's. [WithDefaultTTL] is not a bound.
+//	imdgo.TTLFunc(func(_ string, t Token) time.Duration { return time.Until(t.Expiry) })
 //
-// Update applies f to its new value. Increment calls f(key, delta), and an existing entry keeps its
-// expiry. For a result of zero or less, unlike TTL(0), Set and SetMany remove the key and return nil;
-// SetIfAbsent, SetIfVersion, Update and Increment return [ErrInvalid] and change nothing, whether or not
-// the entry exists.
+// f applies to every value that is written, loaded or refreshed through this map without a TTL of its own.
+// Update applies it to the new value. Increment calls f(key, delta), and an existing entry keeps its expiry.
+// If the map also has a [TTL], that is the upper bound, and applies to writes that do not run f, such as an
+// operator's. [WithDefaultTTL] is not a bound.
 //
-// Opening the map returns ErrInvalid if f is nil, if K and V are not the map's types, or if the map has
-// [MaxIdle].
+// Unlike TTL(0), a result of zero or less means that the value is not cached. GetOrLoad still returns it, Set
+// and SetMany return nil, and a previous entry is removed. SetIfAbsent, SetIfVersion, Update and Increment
+// return [ErrInvalid] and change nothing, whether or not the entry exists.
+//
+// f runs on the writing node, and must be safe for concurrent use. If it panics, so does the caller. Opening
+// the map returns ErrInvalid if f is nil, if K and V are not the map's types, or if the map has [MaxIdle].
 func TTLFunc[K Key, V any](f func(K, V) time.Duration) MapOption {
 	if f == nil {
 		return ttlFunc{}
@@ -99,27 +98,25 @@ func (o ttlFunc) applyMap(s *kv.MapOptions) error {
 }
 
 // TagsFunc returns a [MapOption] that computes the tags of each value that is written or loaded through this
-// map, for example the rows that it was built from. [Cache.InvalidateTags] removes entries by tag.
+// map. Tag a value with the rows that it was built from, and [Cache.InvalidateTags] removes it when one of
+// them changes:
 //
-// Adding TagsFunc to a map hides its existing entries, sessions included, even under the same [SchemaVersion]: for
-// the map, an entry that was written without TagsFunc is absent. Changing the tags that f returns needs a new
-// SchemaVersion, because existing entries keep theirs.
+//	imdgo.TagsFunc(func(_ string, o Order) []string { return []string{"customer/" + o.CustomerID} })
 //
-// An entry carries at most 1,024 distinct tags of 1 to 255 bytes. A write returns [ErrInvalid] for an empty tag, and
-// [ErrTooLarge] beyond those limits. GetOrLoad returns such a value without storing it, and logs the event
-// load_store_failed. Only a 64-bit hash of each tag is stored, so tags cannot be read back. Each counts about
-// 45 bytes towards the size of its entry, and 8 bytes towards that of a write.
+// Adding TagsFunc to a map hides its existing entries, sessions included, even under the same
+// [SchemaVersion]: the map treats an entry that was written without TagsFunc as absent. Changing the tags
+// that f returns needs a new SchemaVersion, because existing entries keep theirs.
 //
-// A write replaces the tags of its entry. Update applies f to its new value. Increment tags a new entry with
-// f(key, delta), and otherwise keeps the tags, as Expire, Persist and the renewals of [MaxIdle] do. Len still counts
-// hidden entries, and Delete, Expire and Persist act on them.
+// A write replaces the tags of its entry, and Update applies f to its new value. Increment tags a new entry
+// with f(key, delta), and otherwise keeps the tags, as Expire and Persist do. Tags cannot be read back.
 //
-// A map without TagsFunc reads all entries. Its Update and Increment keep an entry's tags, and keep it visible. Any
-// other value that it or an operator writes, including a refreshed one, is hidden from the maps with TagsFunc.
+// An entry has at most 1,024 distinct tags of 1 to 255 bytes. A write returns [ErrInvalid] for an empty tag,
+// and [ErrTooLarge] beyond those limits. GetOrLoad returns such a value without storing it, and logs the
+// event load_store_failed.
 //
-// f runs on the writing node, and must be safe for concurrent use. If it panics, so does the caller, as with a
-// load function. imdgo neither modifies nor retains its result. Opening the map returns ErrInvalid if f is nil,
-// or if K and V are not the map's types.
+// f runs on the writing node, and must be safe for concurrent use. If it panics, so does the caller. imdgo
+// neither modifies nor retains its result. Opening the map returns ErrInvalid if f is nil, or if K and V are
+// not the map's types.
 func TagsFunc[K Key, V any](f func(K, V) []string) MapOption {
 	if f == nil {
 		return tagsFunc{}
@@ -150,8 +147,7 @@ func (o tagsFunc) applyMap(s *kv.MapOptions) error {
 //
 // imdgo stores nil pointers itself, and passes unmarshal a pointer to a zero value, and a copy of the bytes that
 // it may keep. Both functions must be safe for concurrent use. If marshal fails, the write returns ErrInvalid. If
-// unmarshal fails or panics, Get misses and GetEntry returns [ErrMapMismatch]. The first read of an entry may call
-// unmarshal twice, to measure the value's memory.
+// unmarshal fails or panics, Get misses and GetEntry returns [ErrMapMismatch].
 //
 // encoding/json drops unexported fields and those tagged json:"-", such as password hashes or the extra fields of
 // an oauth2.Token. It returns empty slices and maps with omitempty as nil, replaces invalid UTF-8, and in an any,
@@ -214,37 +210,26 @@ func (waitForAll) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// SchemaVersion is a [MapOption] that names the version of a map's value type. A program reads only
-// values that were written with the same version. By default, the version is derived from the type's
-// fields, so any change to them turns old entries into misses. Set it for data that cannot be reloaded,
-// and keep it while fields are only added or removed: unknown fields are then skipped, and missing ones
-// are zero. Change it when a field is renamed or changes its meaning.
+// SchemaVersion is a [MapOption] that names the version of a map's value type. A program reads only values
+// that were written with the same version.
 //
-// # The derived version
+// By default, the version is derived from the names and kinds of the type's fields, so a release that changes
+// them starts with misses. That suits data that can be reloaded. For other data, such as sessions, set a
+// version from the first release, and keep it while fields are only added or removed: unknown fields are then
+// skipped, and missing ones are zero. Change it when a field is renamed or changes its meaning.
 //
-// The derived version is a fingerprint of the MessagePack names and kinds of the stored fields,
-// recursively. Their order counts only with as_array. Type names, json tags and pointers do not count.
-// All integer types are one kind, as are both floats, slices and arrays, and strings and bytes. A type
-// with its own marshaler contributes only its name and those of its type arguments, without package
-// paths, so set a version when its encoding changes. A part with a [Codec] contributes the Go names, kinds and
-// tags of its exported fields.
-//
-// Maps of any without a codec and the management API ignore versions and write none. Every map tries to
-// decode a value without a version, unless [TagsFunc] hides it.
+// The derived version cannot see into a type with its own marshaler, so set a version when such an encoding
+// changes. Maps of any without a codec, and the management API, ignore versions.
 //
 // # Entries with another version
 //
 // For Get, GetMany, TTL, All, Snapshot and Watch, such an entry does not exist, and GetOrLoad loads.
-// GetEntry, Update and Increment return [ErrMapMismatch]. The error names the stored version, even a
-// derived one; open the map with that number to read those entries. All other writes act on the key,
-// whatever it holds. The node counts mismatches, and reports the event and the problem schema_mismatch.
+// GetEntry, Update and Increment return [ErrMapMismatch]. The error names the stored version, even a derived
+// one; open the map with that number to read those entries. All other writes act on the key, whatever it
+// holds. The node reports the event and the problem schema_mismatch.
 //
-// While a member has the map open with the entry's version, GetOrLoad does not replace the entry. It keeps
-// the loaded value on this node until the entry changes, for at most the value's TTL. Both releases
-// therefore get hits, and an invalidation from either reaches both. Such a value is not refreshed in the
-// background: it expires after [RefreshAfter], and the next caller waits for the load, or gets its error.
-// When one release is gone, the other replaces the entries for which a node has no such value. Two maps with
-// different versions in one process behave like two releases.
+// While two releases run side by side, GetOrLoad leaves the other's entry in place, and keeps its own value
+// on this node. So both get hits, and an invalidation from either reaches both. See docs/deploying.md.
 type SchemaVersion uint32
 
 func (v SchemaVersion) applyMap(s *kv.MapOptions) error {
@@ -271,11 +256,11 @@ func (m MaxEntries) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// MaxBytes is a [MapOption] that limits the total size of a map's entries, in bytes. An entry
-// counts as its key, its encoded value, and about 160 bytes of overhead, or 256 under [LRU], plus its
-// tags; see [TagsFunc]. The limit must hold at least an empty entry; MaxBytes(math.MaxInt64) means no
-// limit. MaxBytes works like [MaxEntries]; a map stays within both limits, and within the memory
-// budget.
+// MaxBytes is a [MapOption] that limits the total size of a map's entries, in bytes. An entry counts as its
+// key, its encoded value, its tags, and an overhead that docs/limits.md gives. The limit must hold at least
+// an empty entry; MaxBytes(math.MaxInt64) means no limit.
+//
+// MaxBytes works like [MaxEntries]. A map stays within both limits, and within the memory budget.
 type MaxBytes int64
 
 func (m MaxBytes) applyMap(s *kv.MapOptions) error {
@@ -286,20 +271,14 @@ func (m MaxBytes) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// An EvictionPolicy is a [MapOption] that decides which of a map's entries are evicted first. The
-// default is [S3FIFO].
+// An EvictionPolicy is a [MapOption] that decides which of a map's entries are evicted first. The default,
+// [S3FIFO], suits most maps.
 //
-// The leader selects the victims, using the reads that all nodes report. Expired entries are
-// removed first. When the memory budget is exhausted, each map's policy nominates a candidate, and
-// the one that has gone unused the longest is evicted.
+// Expired entries are removed first. After that, the leader selects the victims, using the reads of all
+// nodes. Maps compete for the memory budget, and one whose entries are evicted without being read yields to
+// the others.
 //
-// A map whose entries are evicted without being read yields to the other maps: its candidates count
-// as up to 32 times older. That starts once the map has lost about twice as many entries as it
-// holds, so it spares a new map, and stops when its entries are read or loaded again. Replicated maps
-// compete with each other in this way, and so do partitioned maps.
-//
-// Changing the policy of a large map pauses writes once, for a few tenths of a second per million
-// entries.
+// Changing the policy of a large map briefly pauses writes.
 type EvictionPolicy uint8
 
 // The eviction policies.
@@ -308,15 +287,14 @@ const (
 	// small entries longer than large ones. See Yang et al., "FIFO queues are all you need for cache
 	// eviction", SOSP 2023.
 	S3FIFO = EvictionPolicy(command.S3FIFO)
-	// LRU evicts approximately the least recently read or written entry. Each entry counts 96 bytes
-	// more against the memory budget and [MaxBytes] than under the other policies, so changing a map
-	// to LRU can evict entries.
+	// LRU evicts approximately the least recently read or written entry. It needs more memory per
+	// entry than the other policies, so changing a map to LRU can evict entries.
 	LRU = EvictionPolicy(command.LRU)
 	// NoEviction never evicts. A write that does not fit returns [ErrFull].
 	//
 	// Use it, with a [TTL], for entries that are rarely read but must stay, such as idempotency keys.
-	// Under the other policies, a map of such entries loses them up to 32 times sooner than other maps
-	// do when memory is short.
+	// Under the other policies, a map of such entries loses them much sooner than other maps do when
+	// memory is short.
 	NoEviction = EvictionPolicy(command.NoEviction)
 )
 
@@ -346,22 +324,18 @@ func (p *EvictionPolicy) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// MaxIdle is a [MapOption] that expires entries when they have not been used for the given duration
-// d, which must be positive. On a node that reaches a leader, a use keeps the entry for at least d,
-// and for at most 4/3 d plus the latency of a write.
+// MaxIdle is a [MapOption] that expires entries when they have not been used for the given duration d, which
+// must be positive. Use it instead of a [TTL] for sessions that last while their user is active. On a node
+// that reaches a leader, a use keeps the entry for at least d, and for at most 4/3 d plus the latency of a
+// write.
 //
-// Successful writes and the hits of Get, GetMany, GetEntry, GetOrLoad and GetOrLoadMany count as
-// uses. TTL, All, Snapshot, Watch, reads of the management API and reads that cannot decode the value
-// do not.
+// Successful writes and the hits of Get, GetMany, GetEntry, GetOrLoad and GetOrLoadMany count as uses. TTL,
+// All, Snapshot, Watch, reads of the management API and reads that cannot decode the value do not.
 //
-// Entries are stored with a TTL of 4/3 d. A read that finds less than 7/6 d left renews the entry in
-// the background, so a hot entry costs six renewals per d, and many entries share one write. A
-// renewal is retried until it is committed, but cannot revive an expired entry. It has at least d/6 to
-// commit if the previous use was at most d ago; a later read may still hit, yet come too late to keep
-// the entry. In a large burst, reads of a [PartitionedMap] on a node without a replica may wait for
-// earlier renewals.
+// Reads renew entries in the background, with a few shared writes per d. A renewal cannot revive an expired
+// entry, so a read after more than d may still hit, yet come too late to keep the entry.
 //
-// MaxIdle excludes [TTL] and [TTLFunc]: Expire, Persist and writes with a TTL return [ErrInvalid], and
+// MaxIdle excludes TTL and [TTLFunc]: Expire, Persist and writes with a TTL return [ErrInvalid], and
 // [WithDefaultTTL] does not apply. Open the map with the same MaxIdle on all nodes.
 type MaxIdle time.Duration
 
@@ -374,31 +348,27 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// RefreshAfter is a [MapOption] that enables refresh-ahead. If GetOrLoad or GetOrLoadMany finds a value older than the
-// given duration, it returns that value immediately, and one node reloads it in the background. Each entry becomes due
-// at a random point in the last tenth of the duration, and at the latest after nine tenths of its TTL. Its age counts
-// from the last load or Set; Expire, Update, Increment and SetIfVersion keep the age. The duration must be positive,
-// and the map must be opened with a longer [TTL], or with [TTLFunc] in place of a TTL.
+// RefreshAfter is a [MapOption] that reloads values in the background, so that the callers of a popular key
+// do not wait for a load. If GetOrLoad or GetOrLoadMany finds a value that is older than roughly this
+// duration, it returns the value immediately, and one node reloads it. The age counts from the last load or
+// Set.
 //
-// A refresh runs after its caller has returned, so no load of such a map, not even the first, sees the values of the
-// caller's context. Put whatever the load needs, such as a tenant, into the key.
+//	imdgo.OpenMap[string, Rate](cache, "rates", imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Minute))
 //
-// A refresh removes the entry if the load function returns an error that matches [ErrNotFound], omits the key in
-// GetOrLoadMany, or returns a value that is too large or that TTLFunc does not cache. It never overwrites or removes a
-// newer value, and never resurrects a deleted entry.
+// The duration must be positive, and the map needs a longer [TTL], or [TTLFunc] in place of a TTL.
 //
-// # Failures
+// A refresh runs after its caller has returned, so no load of such a map, not even the first, sees the values
+// of the caller's context. Put whatever the load needs, such as a tenant, into the key.
 //
-// After any other error, or a panic, the entry stays until it expires, and the node logs the event refresh_failed.
-// Later requests try again with exponential backoff, for the cluster as a whole: the delay doubles from one second up
-// to the duration. The load function's context is canceled when the entry expires, but not before the duration of
-// [WithTimeout]. A node runs at most 256 refreshes per map.
+// A refresh removes the entry if the load function returns an error that matches [ErrNotFound], omits the key
+// in GetOrLoadMany, or returns a value that is too large or that TTLFunc does not cache. It never overwrites
+// or removes a newer value, and never resurrects a deleted entry.
 //
-// If an invalidation may have been lost, GetOrLoad waits for the reload, as in any map. But if that fails, or takes
-// half of the caller's time, the call returns the old value.
+// After any other error, or a panic, the entry stays until it expires, and the node logs the event
+// refresh_failed. Later calls try again, with exponential backoff.
 //
-// A node that has had no leader for a second refreshes for itself. If the value has changed, the node keeps it for up
-// to 10 s, and from then on its GetOrLoad treats the old entry as missing.
+// If an invalidation may have been lost, GetOrLoad waits for the reload, as in any map. But if that fails, or
+// takes half of the caller's time, the call returns the old value.
 type RefreshAfter time.Duration
 
 func (d RefreshAfter) applyMap(s *kv.MapOptions) error {

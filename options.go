@@ -77,34 +77,26 @@ func (c *Config) apply(s *config.Config) error {
 	return nil
 }
 
-// WithMemoryPercent sets the memory budget to a percentage of the application's memory, which is
-// the smallest of GOMEMLIMIT, the cgroup's memory.max and memory.high, and the machine's memory. It
-// must be greater than 0 and at most 100. The default is 20. The node reads the application's memory
-// again every minute, and the budget follows changes of a tenth or more. Each cache has a budget of its
-// own, so create one per process; New warns if several are unsafe together.
+// WithMemoryPercent sets the memory budget to a percentage of the application's memory. It must be greater
+// than 0 and at most 100. The default is 20. For a fixed size, use [WithMemoryBytes].
 //
-// The budget covers keys, values, the index, decoded values, and, without a data directory, the
-// Raft log. Entries get 85 % of it, or less if it is below 20 MiB (40 MiB with partitioned maps). A
-// write that does not fit evicts other entries, the same ones on all nodes; see [EvictionPolicy].
+// The application's memory is the smallest of GOMEMLIMIT, the container's limit and the machine's memory, and
+// the budget follows it when it changes. Each cache has a budget of its own, so create one per process; New
+// warns if several are unsafe together.
 //
-// All nodes use the smallest budget in the cluster, and [Stats] names its node. The
-// cluster evicts entries before it admits a smaller node, and rejects the node if the entries with
-// [NoEviction] do not fit. A running node whose budget falls below those entries keeps them, and
-// writes that need more memory return [ErrFull].
+// The budget covers keys, values, the index, decoded values, and, without a data directory, the Raft log. A
+// write that does not fit evicts other entries, the same ones on all nodes; see [EvictionPolicy]. All nodes
+// therefore use the smallest budget in the cluster, and [Stats] names its node.
 //
-// # Garbage collection
+// The garbage collector needs headroom beyond the budget: with the default GOGC, the heap grows to about
+// twice the live data. If the budget exceeds 20 % of the container's memory, set GOMEMLIMIT to 90 % of the
+// container's limit. New logs a warning if the process could run out of memory before the cache reaches its
+// budget.
 //
-// The garbage collector needs headroom beyond the budget: with the default GOGC, the heap grows to
-// about twice the live data. If the budget exceeds 20 % of the container's memory, set
-// GOMEMLIMIT to 90 % of the container's limit. New logs a warning if the process could run out of
-// memory before the cache reaches its budget.
-//
-// # Snapshots
-//
-// A node that has fallen far behind receives a snapshot from the leader. If the snapshot
-// and the old entries do not both fit, the node drops the old entries first. Until the snapshot is
-// installed, its local reads miss, and its writes and linearizable reads block. A node that is
-// needed for the quorum keeps its old entries instead, and temporarily uses up to twice its budget.
+// A node that has fallen far behind receives a snapshot from the leader. If that does not fit beside its old
+// entries, the node drops those first: until the snapshot is installed, its local reads miss, and its writes
+// and linearizable reads block. A node that the quorum needs keeps both, and temporarily uses up to twice its
+// budget. See docs/memory.md for more on sizing.
 func WithMemoryPercent(percent float64) Option {
 	return option(func(s *config.Config) error {
 		if !(percent > 0 && percent <= 100) { // also rejects NaN
@@ -173,48 +165,28 @@ func WithMaxValueSize(bytes int) Option {
 	})
 }
 
-// WithDataDir persists the cache in dir, so that acknowledged writes survive even if all nodes stop
-// or crash together. Entries continue to expire while the nodes are down. Each node needs its own
-// directory on a local disk, which New creates if necessary. Set it on all nodes or on none;
-// [Cluster.Problems] reports a mix.
+// WithDataDir persists the cache in dir, so that acknowledged writes survive even if all nodes stop or crash
+// together. Use it for entries that cannot be reloaded. Entries continue to expire while the nodes are down.
 //
-// Reads are unaffected. A write returns once a quorum has synced it to disk, and concurrent writes
-// share a sync. Close keeps the node in the cluster; [Cache.Leave] removes it and empties the
-// directory. After a full stop of over a minute, GetOrLoad reloads its values, unless the map has a
-// longer [MaxStaleness].
+// It does not keep loaded values warm: after a full stop of over a minute, [Map.GetOrLoad] reloads them,
+// unless the map has a longer [MaxStaleness]. And a member that crashes and stays down causes a reload of the
+// keys in use every minute, until it is removed; see [WithDeadMemberTimeout].
 //
-// # Disk usage
+// Set it on all nodes or on none. Each node needs its own directory on a local disk, which New creates if
+// necessary. Allow eight times the memory budget. On a full disk, a node rejects writes or stops, and loses
+// no acknowledged write.
 //
-// Allow eight times the memory budget. That is guidance, not a limit: the directory holds two
-// snapshots and a log, which together peaked at up to 5.2 times the budget in our measurements. The log
-// file never shrinks, even if the budget does.
+// Reads are unaffected. A write returns once a quorum has synced it to disk, and concurrent writes share a
+// sync. Close keeps the node in the cluster; [Cache.Leave] removes it and empties the directory.
 //
-// # Corruption
+// New verifies the whole directory, and its error names any file that is corrupt, missing, or belongs to
+// another node. Remove the directory, and the node rejoins and receives all entries from the cluster. A
+// running node stops if it detects corruption; docs/limits.md has the details.
 //
-// New verifies the whole directory. If a file is corrupt, missing, or belongs to another node, the
-// error names it. Remove the directory, and the node rejoins and receives all entries from the
-// cluster. If only the newest snapshot is corrupt, New logs a warning and uses the previous one.
-// There is no previous snapshot while a snapshot is being written, or after that has failed.
+// Never restore a backup of the directory while other nodes are running. The cluster could lose acknowledged
+// writes, and imdgo cannot detect that.
 //
-// Never restore a backup of the directory while other nodes are running. The cluster could lose
-// acknowledged writes, and imdgo cannot detect that.
-//
-// A running node stops if it detects corruption. Local reads then miss, GetOrLoad calls its load
-// function, and other methods return [ErrClosed] with the cause. It also stops, within a second, if
-// the directory is deleted, moved or replaced, and Close then returns an error. If only files of
-// partitioned maps are affected, the node keeps running and fetches their entries from other
-// replicas. A partition without another replica restarts empty.
-//
-// # Full disk
-//
-// On a full disk, a node rejects writes or stops, and loses no acknowledged write. Free some space,
-// and restart it if it has stopped. [Cluster.Problems] names the cause, and so does the [ErrClosed]
-// of a stopped node. The other nodes continue if they have a quorum. Deleting entries frees no space.
-//
-// # Architectures
-//
-// A data directory requires 386, amd64, arm, arm64, ppc64, ppc64le or s390x, the architectures that
-// raft-boltdb supports. On others, New returns [ErrInvalid].
+// New returns [ErrInvalid] on architectures other than 386, amd64, arm, arm64, ppc64, ppc64le and s390x.
 func WithDataDir(dir string) Option {
 	dir = strings.Clone(dir)
 	return option(func(s *config.Config) error {
@@ -230,14 +202,12 @@ func WithDataDir(dir string) Option {
 }
 
 // WithLogger sets the logger. The default is the current [slog.Default], even if the program calls
-// [slog.SetDefault] after New; until it does, only warnings and errors are logged, to standard
-// error.
+// [slog.SetDefault] after New; until it does, only warnings and errors are logged, to standard error.
 //
 // Messages of the Raft library are logged at level Debug, except for disk errors.
 //
-// The logger is called from a goroutine of its own, so it cannot delay the cache. If it falls 1,024
-// records behind, further ones are dropped and counted. [New] and [Cache.Close] wait for it to catch
-// up, for at most a second.
+// The logger is called from a goroutine of its own, so it cannot delay the cache. If it falls far behind,
+// records are dropped and counted. [New] and [Cache.Close] wait for it to catch up, for at most a second.
 func WithLogger(l *slog.Logger) Option {
 	return option(func(s *config.Config) error {
 		if l == nil {

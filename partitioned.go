@@ -10,17 +10,18 @@ import (
 	"github.com/inelpandzic/imdgo/internal/loader"
 )
 
-// A PartitionedMap is a typed map whose entries are spread over the nodes, so its capacity grows
-// with the cluster, and any call may take a network round trip. Each entry is stored on two replicas by
-// default; see [WithReplicationFactor]. It is safe for concurrent use.
+// A PartitionedMap is a typed map whose entries are spread over the nodes. Use it instead of a [Map] if the
+// data does not fit on one node: its capacity grows with the cluster, but any call may take a network round
+// trip. Each entry is stored on two replicas by default; see [WithReplicationFactor]. It is safe for
+// concurrent use.
 //
-// Options, errors, and the types of keys and values are as for [Map]. The two kinds of maps cannot
-// share a name: calls return [ErrMapMismatch], except for GetOrLoad, which returns the loaded value
-// without storing it.
+// Options, errors, and the types of keys and values are as for Map. The two kinds of maps cannot share a
+// name: calls return [ErrMapMismatch], except for GetOrLoad, which returns the loaded value without storing
+// it.
 //
-// A node always reads its own writes, and its reads are monotonic. Other nodes may miss a write for
-// a few milliseconds; see [PartitionedMap.Get]. If all replicas of a partition are lost together,
-// its entries disappear as if they had been evicted; see [Cluster.Partitions].
+// A node always reads its own writes, and its reads are monotonic. Other nodes may miss a write for a few
+// milliseconds; see [PartitionedMap.Get]. If all replicas of a partition are lost together, its entries
+// disappear as if they had been evicted; see [Cluster.Partitions].
 type PartitionedMap[K Key, V any] struct {
 	typed  kv.Typed[K, V]
 	loader loader.Typed[K, V]
@@ -177,13 +178,13 @@ func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
 	return partial[K](m.kv, m.kv.Clear(guard.Context(ctx)))
 }
 
-// GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls load, and stores
-// and returns the result. The rules of [Map.GetOrLoad] apply, with these differences:
+// GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls load, and
+// stores and returns the result. It works like [Map.GetOrLoad], with these differences:
 //
-//   - A partition has one second for each response, to outlast an election, unless the map is [Linearizable]. All
-//     responses still share a third of the call's time.
-//   - Partitions apply invalidations independently, so their order holds only within one. Build the values of a
-//     partitioned map from the source, and build no other cached values from them.
+//   - Partitions apply invalidations independently, so their order holds only within one. Build the values of
+//     a partitioned map from the source, and build no other cached values from them.
+//   - It waits up to a second for each response of a partition, to outlast an election, unless the map is
+//     [Linearizable]. Together, these waits take at most a third of the call's time.
 //   - Outside an outage, a node keeps no value of a partition that it does not hold.
 func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts ...WriteOption) (V, error) {

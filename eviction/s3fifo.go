@@ -1,36 +1,28 @@
 package eviction
 
-// S3FIFO is the default [Policy], based on Yang, Zhang, Qiu, Yue and Rashmi, "FIFO queues are all
-// you need for cache eviction", SOSP 2023. It uses 24 bytes per entry, plus 6 to 13 bytes for
-// ghosts (9 with a million entries), or twice that in a map of a few thousand larger entries.
+// S3FIFO is the default [Policy], based on Yang, Zhang, Qiu, Yue and Rashmi, "FIFO queues are all you need
+// for cache eviction", SOSP 2023.
 //
-// New entries enter a small queue, and most are evicted from it having rarely been read. An entry
-// that is read more than once is promoted to the main queue, where each read earns it another pass,
-// up to three. Entries evicted from the small queue are remembered as ghosts, and may be admitted
-// directly to the main queue if they return.
+// New entries enter a small queue, and most are evicted from it having rarely been read. An entry that is
+// read more than once is promoted to the main queue, where each read earns it another pass, up to three. So
+// one that is read three times in a burst and never again stays for several passes. Entries evicted from the
+// small queue are remembered as ghosts, and may be admitted directly to the main queue if they return.
 //
 // # Differences from the paper
 //
-// The published algorithm gets no hits when a workload loops over more entries than the cache
-// holds, and it fixes the size of the small queue. This implementation differs as follows:
+// The published algorithm gets no hits when a workload loops over more entries than the cache holds, and it
+// fixes the size of the small queue. This implementation differs as follows:
 //
-//   - While the cache is growing, entries are promoted without being read, so a loop fills the main
-//     queue and gets hits there. As a side effect, if nothing is ever read, the main queue keeps
-//     the earliest entries and the small queue the latest.
-//   - A returning entry is admitted to the main queue only if it was absent for less time than the
-//     oldest entry there has been queued. Otherwise it reenters the small queue. This rule comes
-//     from LIRS (Jiang and Zhang, SIGMETRICS 2002).
+//   - While the cache is growing, entries are promoted without being read, so a loop fills the main queue and
+//     gets hits there. As a side effect, if nothing is ever read, the main queue keeps the earliest entries
+//     and the small queue the latest.
+//   - A returning entry is admitted to the main queue only if it was absent for less time than the oldest
+//     entry there has been queued. Otherwise it reenters the small queue. This rule comes from LIRS (Jiang
+//     and Zhang, SIGMETRICS 2002).
 //   - The size of the small queue adapts to the workload.
 //   - Entries that cost much less than the average get additional passes.
-//
-// Queue sizes are measured in cost rather than entries, so a few large new entries cannot flush the
-// main queue. This yielded 0.5 to 2% more hits on workloads with runs of large entries, and no
-// fewer on others.
-//
-// # Known weakness
-//
-// An entry that is read three times in a burst and never again stays in the main queue for several
-// passes.
+//   - Queue sizes are measured in cost rather than entries, so a few large new entries cannot flush the main
+//     queue.
 type S3FIFO[E Item[E]] struct {
 	base[E]
 	small, main list[E]
