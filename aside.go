@@ -52,8 +52,9 @@ func (a *Aside[K, V]) Get(key K) (value V, found bool) { return a.loader.Get(key
 // cluster cannot take stays on this node, as in [Map.GetOrLoad].
 //
 // Without an open miss, the value may be older or newer than the cached one. Fill then stores nothing, and invalidates
-// the key, unless the leader holds the same value and this node has dropped no different one. So Fill cannot warm a
-// cache.
+// the key, unless the leader holds the same value and this node has dropped no different one. If the value is not new
+// to this node, the leader has 5 s to confirm it, in the background. So Fill cannot warm a cache, and frequent calls
+// of this kind log the event fill_without_miss.
 //
 // [Stats] counts dropped values as DiscardedLoads, and failures, such as a value that cannot be encoded, as
 // LoadStoreErrors. After [Cache.Close], Fill does nothing.

@@ -141,6 +141,7 @@ func (s *Store) PendingInvalidations() (n int, age time.Duration) { return s.inv
 // FlushInvalidations makes Invalidate fail from now on, and waits until the pending removals are
 // applied; see [invalidation.Queue.Flush]. If none is lost, it checks this process out.
 func (s *Store) FlushInvalidations(ctx context.Context) error {
+	s.Observer.QueueInvalidations()
 	err := s.invalidations.Flush(ctx)
 	if err == nil && s.checkIns != nil {
 		s.checkIns.CheckOut(ctx)

@@ -1,7 +1,6 @@
 package loader
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"hash/maphash"
@@ -50,18 +49,21 @@ func (l *loader) fill(key kv.Key, value kv.Value, opts kv.WriteOptions) {
 	h := hits[0]
 	h.Key = strings.Clone(h.Key) // the store can outlive the caller
 	r := result{found: true, Value: value}
-	switch a := g.misses.answer(l.key(h.Key), hashOfValue(value)); a.action {
+	hash := hashOfValue(value)
+	switch a := g.misses.answer(l.key(h.Key), hash); a.action {
 	case misses.Store:
 		f.storeFill(h, r, a)
 	case misses.Drop:
 		l.counters.Discarded.Add(1)
 	case misses.Compare, misses.Invalidate:
+		l.countFillWithoutMiss()
+		c := &comparison{fetch: f, hit: h, value: value, hash: hash}
 		isCacheable := f.checkCacheable(&r)
-		if a.action == misses.Compare && isCacheable && l.leaderHolds(ctx, h, value) {
-			return
+		if a.action == misses.Compare && isCacheable {
+			c.run(ctx, a.isRepeat)
+		} else {
+			c.invalidate(ctx)
 		}
-		err := l.table.Invalidate(ctx, []kv.Key{key})
-		f.recordStoreError(1, err)
 	}
 }
 
@@ -75,17 +77,15 @@ func hashOfValue(v kv.Value) misses.Hash {
 	return misses.NewHash(maphash.Comparable(valueSeed, sums))
 }
 
-// leaderHolds reports whether the leader confirms in time that the key of h holds v.
-func (l *loader) leaderHolds(ctx context.Context, h hit, v kv.Value) bool {
-	if _, ok := h.shard.LatestChanges(ctx, maxStoreWait, []string{h.Key}, false); !ok {
-		return false
+// countFillWithoutMiss warns if such fills keep occurring. A few are normal, because misses can be forgotten.
+func (l *loader) countFillWithoutMiss() {
+	const fillsPerWarning = 100
+	total := l.fillsWithoutMiss.Add(1)
+	if total%fillsPerWarning == 0 && l.group.logLimiter.Allow("fill without miss\n"+l.name) {
+		l.group.log.Warn("values passed to Fill without a miss are not cached, and can evict their keys: "+
+			"call Fill once after each miss of Get, and Invalidate after a commit",
+			"event", "fill_without_miss", "map", l.name, "total", total)
 	}
-	h.Entry, _ = h.shard.Peek(h.Key)
-	if !h.Found() || !l.doubtOf(&h).permits(true) { // a reader may be about to replace an entry that is in doubt
-		return false
-	}
-	data, err := l.schema.Adapt(h.Format, h.Bytes)
-	return err == nil && l.plan.Equal(data, v.Bytes) && bytes.Equal(h.Tags, v.Tags)
 }
 
 // storeFill stores r like the result of a load that started at the origin of a.

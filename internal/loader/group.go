@@ -36,7 +36,9 @@ type Group struct {
 	replicatedStores, partitionedStores window
 	revalidations                       revalidationClock
 
-	misses *missTable
+	misses           *missTable
+	comparisons      comparisonTable
+	closeComparisons sync.Once
 
 	sequence atomic.Uint64 // a logical clock that orders requests and loads; it advances under mu
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -64,6 +65,8 @@ type loader struct {
 	group  *Group
 	table  table
 	schema schema
+
+	fillsWithoutMiss atomic.Uint64
 }
 
 func newLoader(g *Group, t table, schema schema, s settings) *loader {

@@ -97,9 +97,12 @@ func (t *missTable) addMiss(key local.Key, s shard, sequence uint64) {
 	t.evict()
 }
 
-// An answer is the outcome of [missTable.answer]. The other fields matter only if the action is [misses.Store].
+// An answer is the outcome of [missTable.answer].
 type answer struct {
 	action   misses.Action
+	isRepeat bool // the previous fill that answered a miss had the same value
+
+	// These matter only if the action is [misses.Store].
 	key      *missedKey
 	origin   origin
 	lastMiss node.Moment
@@ -116,8 +119,9 @@ func (t *missTable) answer(key local.Key, value misses.Hash) answer {
 	if !ok {
 		return answer{action: misses.Compare}
 	}
+	isRepeat := k.log.IsRepeat(value)
 	action, o := k.log.Fill(t.now(), value)
-	return answer{action, k, o, k.lastMiss}
+	return answer{action, isRepeat, k, o, k.lastMiss}
 }
 
 // stored records that the cluster has stored the value of an answer.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -471,6 +473,129 @@ func TestHotKeyIsCachedAgainWhileReadersOverlap(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Some services call set after every hit, or after every query for another key.
+func TestFillsWithoutAMissLeaveAHotKeyCached(t *testing.T) {
+	t.Parallel()
+	const readersPerNode = 3
+	slowLeader := func(c *imdgotest.Cluster) {
+		for _, n := range c.Followers() {
+			c.Delay(n.Name, c.Leader().Name, 150*time.Millisecond)
+		}
+	}
+	for name, test := range map[string]struct {
+		fault      func(*imdgotest.Cluster)
+		minPercent int64
+	}{
+		"healthy":     {func(*imdgotest.Cluster) {}, 100},
+		"slow leader": {slowLeader, 100},
+		"outage":      {func(c *imdgotest.Cluster) { c.Isolate(c.Followers()[0].Name) }, 95},
+	} {
+		for _, after := range []string{"hit", "query"} {
+			t.Run(name+", after a "+after, func(t *testing.T) {
+				t.Parallel()
+				synctest.Test(t, func(t *testing.T) {
+					c := imdgotest.NewCluster(t, 3)
+					defer c.Heal()
+					var row, hits, reads atomic.Int64
+					pause := func() { time.Sleep(20*time.Millisecond + rand.N(100*time.Millisecond)) }
+					query := func() string {
+						defer pause()
+						return fmt.Sprint(row.Load())
+					}
+					read := func(v view) {
+						if after == "query" {
+							v.Fill("k", query())
+						}
+						value, found := v.Get("k")
+						reads.Add(1)
+						if !found {
+							v.Fill("k", query())
+							return
+						}
+						hits.Add(1)
+						if after == "hit" {
+							v.Fill("k", value)
+						}
+					}
+					reading, stop := context.WithCancel(ctx)
+					var wg sync.WaitGroup
+					defer wg.Wait()
+					defer stop()
+					writer := viewOn(t, c.Leader(), "m")
+					for _, n := range append(c.Followers(), c.Leader()) {
+						v := viewOn(t, n, "m")
+						for range readersPerNode {
+							wg.Go(func() {
+								for reading.Err() == nil {
+									pause()
+									read(v)
+								}
+							})
+						}
+					}
+					test.fault(c)
+					time.Sleep(2 * time.Second)
+					row.Store(1)
+					ok(t, writer.m.Invalidate(ctx, "k"))
+
+					time.Sleep(missLifetime)
+					hitsBefore, readsBefore := hits.Load(), reads.Load()
+					time.Sleep(missLifetime)
+					stop()
+					wg.Wait()
+					percent := 100 * (hits.Load() - hitsBefore) / (reads.Load() - readsBefore)
+					if got := writer.get("k"); percent < test.minPercent || got != "1" {
+						t.Errorf("got %q and %d%% hits, want the new row and %d%%", got, percent, test.minPercent)
+					}
+				})
+			})
+		}
+	}
+}
+
+// The replica of a lags, so the value of its write-through seems unchanged.
+func TestUnconfirmedWriteThroughStillInvalidates(t *testing.T) {
+	t.Parallel()
+	for name, then := range map[string]func(*imdgotest.Cluster, view){
+		"after the outage": func(*imdgotest.Cluster, view) { time.Sleep(3 * time.Second) },
+		"at Close":         func(c *imdgotest.Cluster, a view) { c.Stop(a.node.Name) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				a, b := viewOn(t, c.Followers()[0], "m"), viewOn(t, c.Leader(), "m")
+				a.read("k", "first")
+				c.Isolate(a.node.Name)
+				ok(t, b.m.Set(ctx, "k", "second"))
+				wantFasterThan(t, maxFillWait, func() { a.Fill("k", "first") })
+				wantResults(t, a.get("k"), "first", b.stored("k"), "second")
+				c.Heal()
+				then(c, a)
+				wantResults(t, b.stored("k"), missing)
+			})
+		})
+	}
+}
+
+func TestFrequentFillsWithoutAMissAreLogged(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var log strings.Builder
+		cache := newSingleNode(t, imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+		stray := imdgo.NewAside(open[int, int](t, cache, "stray"))
+		proper := imdgo.NewAside(open[int, int](t, cache, "proper"))
+		for key := range 200 {
+			proper.Get(key)
+			proper.Fill(key, 1)
+			stray.Fill(key, 1)
+		}
+		ok(t, cache.Close())
+		warnings := strings.Count(log.String(), "event=fill_without_miss")
+		wantResults(t, result(warnings, strings.Contains(log.String(), "map=stray total=100")), "1 true")
+	})
 }
 
 func TestAsideHitAllocatesNothing(t *testing.T) {

@@ -164,6 +164,9 @@ func (l *Log[P]) Stored(value Hash) {
 	}
 }
 
+// IsRepeat reports whether the last fill that answered a miss had the value.
+func (l *Log[P]) IsRepeat(value Hash) bool { return value == l.value }
+
 // IsEmpty reports whether the log can be discarded.
 func (l *Log[P]) IsEmpty(now time.Duration) bool {
 	return now-l.lastMiss >= l.Lifetime || (l.open == 0 && l.unstored == noValue)
