@@ -10,11 +10,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	newcache "github.com/inelpandzic/imdgo/test/system/docs/cache-interface/after"
 	newlogins "github.com/inelpandzic/imdgo/test/system/docs/go-cache/after"
 	newthumbnails "github.com/inelpandzic/imdgo/test/system/docs/groupcache/after"
+	"github.com/inelpandzic/imdgo/test/system/docs/pb"
 	newcarts "github.com/inelpandzic/imdgo/test/system/docs/redis/after"
 	newprofiles "github.com/inelpandzic/imdgo/test/system/docs/ristretto-otter/after"
 	oldprofiles "github.com/inelpandzic/imdgo/test/system/docs/ristretto-otter/before"
@@ -179,6 +182,22 @@ func TestCacheInterface(t *testing.T) {
 			settle()
 			want(t, "on the other instance", get(b), "new")
 			time.Sleep(2 * time.Second)
+		}
+	})
+}
+
+func TestCacheInterfaceCachesAMissingRow(t *testing.T) {
+	start := func(c *imdgo.Cache) (newcache.Cache, error) {
+		return newcache.NewCache[*pb.User](c, "users", imdgo.Codec(proto.Marshal, proto.Unmarshal))
+	}
+	instances(t, start, func(t *testing.T, a, b newcache.Cache) {
+		for key, row := range map[string]*pb.User{"missing": nil, "empty": {}} {
+			a.Get(ctx, key)
+			a.Set(ctx, key, row)
+			settle()
+			value, found := b.Get(ctx, key)
+			want(t, key+" is found", found, true)
+			want(t, key+" is nil", value == any((*pb.User)(nil)), row == nil)
 		}
 	})
 }
