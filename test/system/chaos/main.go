@@ -31,8 +31,7 @@
 //   - A new way to break a cluster: add an element to the list in package faults.
 //   - A new event in histories: add an element to kinds or isolatedKinds in package histories.
 //   - A window that is too short for random faults to hit: call failpoint.At in imdgo, and list the point in
-//
-// package faults.
+//     package faults.
 //   - A planted bug: add a patch to bugs/bugs.txt. Each checker needs at least one bug that it finds.
 //
 // With -record, the results are written to EVIDENCE.json, from which SEARCHES.md, bugs/README.md and
