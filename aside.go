@@ -24,7 +24,7 @@ import "github.com/inelpandzic/imdgo/internal/loader"
 //
 // See the [guide] for a complete adapter.
 //
-// [guide]: https://github.com/inelpandzic/imdgo/blob/main/docs/moving/cache-interface.md
+// [guide]: https://github.com/inelpandzic/imdgo/blob/main/docs/migration/cache-interface.md
 type Aside[K Key, V any] struct {
 	loader loader.Aside[K, V]
 }

@@ -117,7 +117,7 @@ func TestServersCloseTheirCache(t *testing.T) {
 			}
 			mistake := shutdownMistake(code)
 			if mistake != "" {
-				t.Errorf("%s: this code %s; see docs/moving/README.md:\n%.300s", file, mistake, code)
+				t.Errorf("%s: this code %s; see docs/migration/README.md:\n%.300s", file, mistake, code)
 			}
 		}
 		return nil

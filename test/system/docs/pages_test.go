@@ -181,7 +181,7 @@ func (m *module) run(args ...string) (string, error) {
 }
 
 func guides(t *testing.T) []string {
-	pages, err := filepath.Glob(root + "/docs/moving/[a-z]*.md")
+	pages, err := filepath.Glob(root + "/docs/migration/[a-z]*.md")
 	pages = slices.DeleteFunc(pages, func(page string) bool {
 		return path.Base(page) == "audit.md" || path.Base(page) == "differences.md"
 	})
@@ -193,9 +193,9 @@ func guides(t *testing.T) []string {
 
 func TestCodeCompilesAndServicesWork(t *testing.T) {
 	m := newModule(t)
-	for _, page := range append(guides(t), root+"/README.md", root+"/docs/tasks.md", root+"/docs/deploying.md",
+	for _, page := range append(guides(t), root+"/README.md", root+"/docs/recipes.md", root+"/docs/deploying.md",
 		root+"/docs/getting-started.md", root+"/docs/consistency.md", root+"/docs/configuration.md",
-		root+"/docs/partitioned-maps.md", root+"/docs/production.md", root+"/docs/moving/README.md",
+		root+"/docs/partitioned-maps.md", root+"/docs/production.md", root+"/docs/migration/README.md",
 		root+"/docs/operating.md", root+"/docs/kubernetes.md", root+"/docs/security.md", root+"/docs/types.md") {
 		text, before := read(t, page), m.snippets
 		m.add(strings.TrimPrefix(page, root+"/"), text)
@@ -205,7 +205,7 @@ func TestCodeCompilesAndServicesWork(t *testing.T) {
 	}
 	m.write("services_test.go", read(t, "testdata/services_test.go"))
 	m.write("pb/pb.go", read(t, "testdata/pb.go"))
-	_, recipe, _ := strings.Cut(read(t, root+"/docs/tasks.md"), "\n## Rate limiting\n")
+	_, recipe, _ := strings.Cut(read(t, root+"/docs/recipes.md"), "\n## Rate limiting\n")
 	m.addFile("ratelimit/allow.go", "func allow(ctx context.Context, cache *imdgo.Cache, user string) bool {\n"+
 		block.FindStringSubmatch(recipe)[1]+"return allowed\n}")
 	m.write("ratelimit/allow_test.go", read(t, "testdata/ratelimit_test.go"))
