@@ -79,7 +79,7 @@ linters:
           deny: [pkg: github.com/inelpandzic/imdgo/internal/status/sampler]
         loader:
           files: [*engine, "!**/{manage,status}/*"]
-          deny: [pkg: github.com/inelpandzic/imdgo/internal/loader]
+          deny: [pkg: github.com/inelpandzic/imdgo/internal/loader$]
         kv:
           files: [*engine, "!**/{manage,status,loader}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/kv$]
@@ -90,6 +90,7 @@ linters:
             - pkg: github.com/inelpandzic/imdgo/internal/kv/invalidation
             - pkg: github.com/inelpandzic/imdgo/internal/kv/local
             - pkg: github.com/inelpandzic/imdgo/internal/kv/registry
+            - pkg: github.com/inelpandzic/imdgo/internal/loader/misses
         config:
           files: [*engine, "!**/{manage,status,loader,kv}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/config$]
@@ -123,7 +124,7 @@ linters:
 
         # One Raft group.
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,confirm,lifecycle,failover,operator,budget,clocksync,upgrade,registry,invalidation}/*"]
+          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,confirm,lifecycle,failover,operator,budget,clocksync,upgrade,registry,invalidation,checkin}/*"]
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/raft/group
             - pkg: github.com/inelpandzic/imdgo/monitor

@@ -35,8 +35,8 @@ func main() {
 }
 
 func printTable(t *testing.T) {
-	fmt.Println("| instances | idle: messages/s | kB/s | per write: messages | kB | all have joined after | MB sent | " +
-		"`Invalidate`: on the leader | on a follower |")
+	fmt.Println("| instances | idle: messages/s | kB/s | per write: messages | kB | all have joined after | " +
+		"MB sent | `Invalidate`: on the leader | on a follower |")
 	fmt.Println("|---|---|---|---|---|---|---|---|---|")
 	for _, instances := range []int{3, 10, 30, 100} {
 		synctest.Test(t, func(t *testing.T) {
