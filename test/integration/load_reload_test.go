@@ -332,12 +332,16 @@ func TestFullCacheReplacesReloadedEntries(t *testing.T) {
 func TestLongOutageDoesNotOverloadTheDatabase(t *testing.T) {
 	t.Parallel()
 	testtier.Long(t)
-	for name, opts := range map[string][]imdgo.MapOption{
-		"plain":        nil,
-		"RefreshAfter": {imdgo.TTL(time.Hour), imdgo.RefreshAfter(40 * time.Second)},
-		"MaxStaleness": {imdgo.MaxStaleness(2 * time.Minute)},
+	for name, test := range map[string]struct {
+		opts  []imdgo.MapOption
+		bound time.Duration
+	}{
+		"plain":        {nil, stalenessBound},
+		"RefreshAfter": {[]imdgo.MapOption{imdgo.TTL(time.Hour), imdgo.RefreshAfter(40 * time.Second)}, stalenessBound},
+		"MaxStaleness": {[]imdgo.MapOption{imdgo.MaxStaleness(2 * time.Minute)}, 2 * time.Minute},
 	} {
 		forEachKind(t, name, func(t *testing.T, s *fixture) {
+			opts := test.opts
 			keys := manyKeys("", 300)
 			db := startFullWithTallies(t, s, keys, opts...)
 			node := s.Followers()[0].Name
@@ -360,7 +364,7 @@ func TestLongOutageDoesNotOverloadTheDatabase(t *testing.T) {
 			readFor(5 * time.Minute)
 			ok(t, db.checkSpread(time.Now().Add(-time.Minute), len(keys)/10))
 			db.number.Add(1)
-			wantResults(t, result(readFor(stalenessBound)), "0")
+			wantResults(t, result(readFor(test.bound)), "0")
 		})
 	}
 }
