@@ -303,7 +303,8 @@ func TestTagsAreNotPendingForThePartitionsOfALostCluster(t *testing.T) {
 		c.Start("n1")
 		c.Start("n2")
 		imdgotest.Eventually(t, 2*time.Minute, func() error { return wantNonePending(survivor) })
+		// The new cluster may be creating partitions, and the call does not wait for those without a leader.
 		invalidateTags(t, survivor, "afterwards")
-		wantResults(t, result(pendingCount(survivor)), "0")
+		imdgotest.Eventually(t, 5*time.Second, func() error { return wantNonePending(survivor) })
 	})
 }
