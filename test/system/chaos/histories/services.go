@@ -17,6 +17,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
 )
@@ -237,6 +238,7 @@ func (n *node) crash(wholeMachine bool) {
 		n.applyCuts()
 	}
 	n.network.Kill(n.addr.String())
+	manage.Of(cache).DiscardInvalidations()    // otherwise a sole voter could still commit them, and check out
 	n.closing.Go(func() { _ = cache.Close() }) // without a network, this is not graceful
 }
 

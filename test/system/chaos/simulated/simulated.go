@@ -17,6 +17,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 	"github.com/inelpandzic/imdgo/test/system/chaos/faults"
 )
@@ -141,6 +142,7 @@ func (c *Cluster) take(node string) *process {
 func (c *Cluster) Kill(node string) {
 	if p := c.take(node); p != nil {
 		c.network.Kill(node)
+		manage.Of(p.cache).DiscardInvalidations()    // otherwise a sole voter could still commit them, and check out
 		c.closing.Go(func() { _ = p.cache.Close() }) // without a network, this is not graceful
 	}
 }
