@@ -97,7 +97,8 @@ func wasHealthy(run *Run, p *probes, on process, write *Event, entry mapKey) boo
 		return false
 	}
 	for _, probe := range []*Event{before, after} {
-		wasCut := run.Faults.wasCut(on.node, p.nodes[probe.Result.Member.Leader], period{before.From, write.To})
+		leader := probe.Result.Member.Leader // a node without one can pass the probe of a partition that it holds alone
+		wasCut := leader == "" || run.Faults.wasCut(on.node, p.nodes[leader], period{before.From, write.To})
 		if wasCut || !passed(probe) || probe.cluster() != write.cluster() {
 			return false
 		}
