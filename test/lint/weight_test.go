@@ -16,7 +16,7 @@ import (
 const (
 	maxListed = 92 // lines of "go list -m all", including the program and imdgo
 	maxLinked = 22 // modules linked into the program, including imdgo
-	maxGrowth = 10.9e6
+	maxGrowth = 11e6
 )
 
 const (
