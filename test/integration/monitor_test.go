@@ -245,8 +245,9 @@ func TestHistoryShowsADeadLeader(t *testing.T) {
 			for _, s := range manage.Of(n.Cache).History(start, start.Add(time.Hour), time.Second) {
 				series[s.Stat+" "+s.Scope] = s.Points
 			}
-			for _, name := range []string{"hits ", "writes "} {
-				if p := series[name]; len(p) < 18 || p[5].Mean < 8 || p[5].Mean > 12 || p[len(p)-3].Mean < 8 {
+			const checkIns = 3 // one per node, which can fall into the same second
+			for name, limit := range map[string]float64{"hits ": 12, "writes ": 12 + checkIns} {
+				if p := series[name]; len(p) < 18 || p[5].Mean < 8 || p[5].Mean > limit || p[len(p)-3].Mean < 8 {
 					t.Errorf("%s: series %s = %+v", n.Name, name, p)
 				}
 			}
