@@ -29,7 +29,7 @@ type term struct {
 func newTerm(local Local, leader transport.NodeID, metadata *group.Group, goroutines *panics.Group) *term {
 	t := &term{Local: local, leader: leader, metadata: metadata, goroutines: goroutines}
 	t.ctx, t.cancel = context.WithCancel(local.Replica.Context())
-	t.rounds = rounds{run: t.askLeader, goroutines: goroutines}
+	t.rounds = rounds{run: t.runRound, goroutines: goroutines}
 	t.followers = make(map[transport.NodeID]*follower)
 	return t
 }
@@ -42,8 +42,8 @@ func (t *term) await(ctx context.Context, index uint64) bool {
 	return t.ctx.Err() == nil
 }
 
-// askLeader runs one round. It retries, because a node can learn of an election before or after the others.
-func (t *term) askLeader(index uint64) {
+// runRound runs one round. It retries, because a node can learn of an election before or after the others.
+func (t *term) runRound(index uint64) {
 	ctx, cancel := context.WithTimeout(t.ctx, timeout)
 	defer cancel()
 	for ctx.Err() == nil {

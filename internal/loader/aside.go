@@ -50,17 +50,17 @@ func (l *loader) fill(key kv.Key, value kv.Value, opts kv.WriteOptions) {
 	h.Key = strings.Clone(h.Key) // the store can outlive the caller
 	r := result{found: true, Value: value}
 	hash := hashOfValue(value)
-	switch a := g.misses.answer(l.key(h.Key), hash); a.action {
+	switch m := g.misses.match(l.key(h.Key), hash); m.action {
 	case misses.Store:
-		f.storeFill(h, r, a)
+		f.storeFill(h, r, m)
 	case misses.Drop:
 		l.counters.Discarded.Add(1)
 	case misses.Compare, misses.Invalidate:
 		l.countFillWithoutMiss()
 		c := &comparison{fetch: f, hit: h, value: value, hash: hash}
 		isCacheable := f.checkCacheable(&r)
-		if a.action == misses.Compare && isCacheable {
-			c.run(ctx, a.isRepeat)
+		if m.action == misses.Compare && isCacheable {
+			c.run(ctx, m.isRepeat)
 		} else {
 			c.invalidate(ctx)
 		}
@@ -88,16 +88,16 @@ func (l *loader) countFillWithoutMiss() {
 	}
 }
 
-// storeFill stores r like the result of a load that started at the origin of a.
-func (f *fetch) storeFill(h hit, r result, a answer) {
+// storeFill stores r like the result of a load that started at the origin of m.
+func (f *fetch) storeFill(h hit, r result, m match) {
 	g := f.group
 	if e, ok := h.shard.Peek(h.Key); ok { // the entry to replace, shadow or revalidate, if the key is unchanged
 		e.Key = h.Key
 		h.Entry = e
 	}
 	changes := h.shard.Changes(context.Background(), 0, []string{h.Key})
-	c := g.newFill(f, h, r, a)
-	if a.isSuperseded() || !c.inSameCluster() || changes.Changed[0] > a.origin.version {
+	c := g.newFill(f, h, r, m)
+	if m.isSuperseded() || !c.inSameCluster() || changes.Changed[0] > m.origin.version {
 		f.counters.Discarded.Add(1)
 		g.finish(f.calls, nil)
 		return
@@ -115,19 +115,19 @@ func (f *fetch) storeFill(h hit, r result, a answer) {
 }
 
 // newFill returns a call whose load has returned r. No waiter joins it, but [Group.Forget] finds it.
-func (g *Group) newFill(f *fetch, h hit, r result, a answer) *call {
+func (g *Group) newFill(f *fetch, h hit, r result, m match) *call {
 	isReload := !f.doubtOf(&h).permits(false)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	c := g.newCall(f, h, a.origin.period.Outage)
-	c.period = a.origin.period
-	c.cluster = a.origin.cluster
-	c.sequence = a.origin.sequence
-	c.advance(a.origin.version)
-	c.tagsVersion = a.origin.version
-	c.start = a.origin.start
+	c := g.newCall(f, h, m.origin.period.Outage)
+	c.period = m.origin.period
+	c.cluster = m.origin.cluster
+	c.sequence = m.origin.sequence
+	c.advance(m.origin.version)
+	c.tagsVersion = m.origin.version
+	c.start = m.origin.start
 	if f.isEventual() { // measured from the oldest miss of a hot key, a node-local value would expire at once
-		c.start = a.lastMiss
+		c.start = m.lastMiss
 	}
 	c.isReload = isReload
 	c.loaded = r

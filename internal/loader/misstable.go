@@ -97,8 +97,8 @@ func (t *missTable) addMiss(key local.Key, s shard, sequence uint64) {
 	t.evict()
 }
 
-// An answer is the outcome of [missTable.answer].
-type answer struct {
+// A match is the outcome of [missTable.match].
+type match struct {
 	action   misses.Action
 	isRepeat bool // the previous fill that answered a miss had the same value
 
@@ -109,22 +109,22 @@ type answer struct {
 }
 
 // isSuperseded reports whether this node may have written or invalidated the key since the origin.
-func (a *answer) isSuperseded() bool { return a.key.writes.Load() != a.origin.writes }
+func (m *match) isSuperseded() bool { return m.key.writes.Load() != m.origin.writes }
 
-// answer answers the newest open miss of a key with a value; see [misses.Log.Fill].
-func (t *missTable) answer(key local.Key, value misses.Hash) answer {
+// match pairs a value with the newest open miss of its key; see [misses.Log.Fill].
+func (t *missTable) match(key local.Key, value misses.Hash) match {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	k, ok := t.keys.Peek(key)
 	if !ok {
-		return answer{action: misses.Compare}
+		return match{action: misses.Compare}
 	}
 	isRepeat := k.log.IsRepeat(value)
 	action, o := k.log.Fill(t.now(), value)
-	return answer{action, isRepeat, k, o, k.lastMiss}
+	return match{action, isRepeat, k, o, k.lastMiss}
 }
 
-// stored records that the cluster has stored the value of an answer.
+// stored records that the cluster has stored the value of a match.
 func (t *missTable) stored(key local.Key, value misses.Hash) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

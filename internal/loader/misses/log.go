@@ -100,7 +100,7 @@ func (l *Log[P]) Fill(now time.Duration, value Hash) (_ Action, position P) {
 	}
 	// The newest open miss may have expired, and count only in place of a later one. The fill may then be late.
 	isRecent := slices.ContainsFunc(l.records, func(r record[P]) bool { return r.open < l.open })
-	l.answer(now, value)
+	l.match(now, value)
 	switch {
 	case isRecent:
 		l.addUnstored(value)
@@ -112,7 +112,7 @@ func (l *Log[P]) Fill(now time.Duration, value Hash) (_ Action, position P) {
 	return l.withoutMiss(value), position
 }
 
-func (l *Log[P]) answer(now time.Duration, value Hash) {
+func (l *Log[P]) match(now time.Duration, value Hash) {
 	if value == l.value {
 		l.repeats++
 		l.changes = 0
