@@ -9,12 +9,12 @@ import "github.com/inelpandzic/imdgo/internal/loader"
 //
 // Call Fill once after each miss of Get. After a commit, call [Map.Invalidate] or [Map.InvalidateAll], not
 // Fill. No Fill then undoes the invalidation, provided that the node still remembers its miss. A node forgets
-// a miss after [WithTimeout], or sooner if memory is short or the key has had unanswered misses for twice
+// a miss after [WithTimeout], or sooner if memory is short or the key has had unmatched misses for twice
 // that time.
 //
 // # Races
 //
-// Fill cannot tell which miss it answers. A Fill has no miss of its own if that was forgotten, or if it
+// Fill cannot tell which miss it matches. A Fill has no miss of its own if that was forgotten, or if it
 // writes through after a commit, and it may then take the miss of a concurrent reader. Its value can be
 // stored although it is old, or dropped although it is new. The reader's Fill repairs that by invalidating
 // the key. A stale value stays until its TTL only if:
@@ -57,10 +57,10 @@ func (a *Aside[K, V]) Get(key K) (value V, found bool) { return a.loader.Get(key
 // node. It waits at most 100 ms for the cluster, and the caller may modify the value afterwards.
 //
 // Fill stores the value unless it may be old, because the key or one of the value's tags has changed since
-// the key's oldest unanswered miss. A key that stops changing is cached again within [WithTimeout], and
+// the key's oldest unmatched miss. A key that stops changing is cached again within [WithTimeout], and
 // usually after a few fills. A value that the cluster cannot take stays on this node, as in [Map.GetOrLoad].
 //
-// Fill cannot warm a cache, or write through. Without an unanswered miss, the value may be older or newer
+// Fill cannot warm a cache, or write through. Without an unmatched miss, the value may be older or newer
 // than the cached one. Fill then stores nothing, and invalidates the key unless it can confirm that the cache
 // holds the same value. Frequent calls of this kind log the event fill_without_miss.
 //

@@ -2,7 +2,7 @@
 //
 //	caller's node ── "have all applied 7?" ──▶ leader ── "have you applied 7?" ──▶ every other member
 //
-// Each node responds once the answer is yes. The requests use the connections that replication uses, and concurrent
+// Each node responds once that is true. The requests use the connections that replication uses, and concurrent
 // callers share them at both steps; see rounds. The leader alone decides which members to skip, so that an
 // unresponsive one delays the whole cluster only once; see follower.
 package confirm

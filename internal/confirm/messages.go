@@ -13,9 +13,9 @@ const maxMessageSize = 1 << 10
 
 // Method numbers are part of the wire format, so new methods must be appended.
 const (
-	// methodAwaitAll asks the leader to respond once all connected members have applied an index.
+	// methodAwaitAll makes the leader respond once all connected members have applied an index.
 	methodAwaitAll rpc.Method[request, response] = 1
-	// methodAwaitApplied asks a member to respond once it has applied an index.
+	// methodAwaitApplied makes a member respond once it has applied an index.
 	methodAwaitApplied rpc.Method[request, response] = 2
 )
 

@@ -12,8 +12,8 @@ import (
 const maxRounds = 16
 
 // rounds lets concurrent callers share the requests to one node. A round is the wait for that node to confirm an index,
-// and serves all callers with that index or a lower one. A caller with a higher index starts another round at once: it
-// would otherwise wait for up to two.
+// and serves all callers with that index or a lower one. A caller with a higher index starts its own round, or it
+// would wait for up to two.
 //
 // A round outlives its callers, so their deadlines have no effect on it.
 type rounds struct {

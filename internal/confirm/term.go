@@ -34,8 +34,8 @@ func newTerm(local Local, leader transport.NodeID, metadata *group.Group, gorout
 	return t
 }
 
-// await waits for a round with the leader. It returns false if the term has ended, so that the next leader must be
-// asked.
+// await waits for a round with the leader. It returns false if the term has ended, so that the caller must repeat
+// its request to the next leader.
 func (t *term) await(ctx context.Context, index uint64) bool {
 	t.rounds.start(index)
 	t.rounds.await(ctx, index)

@@ -13,7 +13,7 @@ import (
 
 // This file splits GetOrLoad into its lookup and its store, for callers that query the data source in between.
 
-// lookUpOrMiss is the lookup of [loader.getOrLoad] for one key. It records a miss, which a later fill answers.
+// lookUpOrMiss is the lookup of [loader.getOrLoad] for one key. It records a miss, which a later fill matches.
 func (l *loader) lookUpOrMiss(key kv.Key, onHit func(context.Context, int, *hit) bool, onLocal func(int, result)) {
 	g := l.group
 	defer panics.Catch(g.store.Fail)

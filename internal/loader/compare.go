@@ -43,7 +43,7 @@ type comparison struct {
 }
 
 // run compares until ctx is done, and then continues in the background, or invalidates the key. isRepeat reports that
-// the value has recently answered a miss.
+// the value has recently matched a miss.
 func (c *comparison) run(ctx context.Context, isRepeat bool) {
 	table := &c.group.comparisons
 	isKnown := isRepeat || c.compareLocally() == equal || table.contains(c)

@@ -100,7 +100,7 @@ func (t *missTable) addMiss(key local.Key, s shard, sequence uint64) {
 // A match is the outcome of [missTable.match].
 type match struct {
 	action   misses.Action
-	isRepeat bool // the previous fill that answered a miss had the same value
+	isRepeat bool // the previous fill that matched a miss had the same value
 
 	// These matter only if the action is [misses.Store].
 	key      *missedKey

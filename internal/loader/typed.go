@@ -195,7 +195,7 @@ func (a Aside[K, V]) lookUpOrMiss(key K) (v V, found bool) {
 	return v, found
 }
 
-// Fill answers a miss of Get.
+// Fill matches a miss of Get.
 func (a Aside[K, V]) Fill(key K, v V, opts kv.WriteOptions) {
 	l := a.Typed.loader
 	l.fill(a.Typed.Map.Key(key), encode(l.table.(kvTable).Map, key, v, &opts).Value, opts)

@@ -32,7 +32,7 @@ Ready. In another terminal, try:
   curl %[1]s/products/tea   # loads it from the database
   curl %[2]s/products/tea   # another instance has it in memory
   curl %[3]s/products/tea -X PUT -d '{"name": "Darjeeling", "cents": 990}'
-  curl %[2]s/products/tea   # every instance returns the new price at once
+  curl %[2]s/products/tea   # every instance returns the new price immediately
 
 Kill one of the processes above with kill -9, and the others continue. Ctrl+C stops them all.
 

@@ -1,7 +1,7 @@
 // Package misses holds the rules by which cache-aside pairs the fills of a key with its misses. It is pure, so that
 // the model in its tests runs the real rules. docs/design/loads.md gives the reasons.
 //
-// A fill does not say which miss it answers. So a [Log] only counts the misses that are open, and assumes the worst
+// A fill does not say which miss it matches. So a [Log] only counts the misses that are open, and assumes the worst
 // about which ones they are.
 package misses
 
@@ -53,13 +53,13 @@ type Log[P any] struct {
 	records []record[P] // the unexpired misses since none was open, oldest first; any of them may still be open
 	open    int         // at least the number of callers that will fill within the lifetime of their miss
 
-	misses, fills      int // so far; only the fills that have answered a miss count
+	misses, fills      int // so far; only the fills that have matched a miss count
 	lastMiss, lastCall time.Duration
 
 	value    Hash // of the last fill
 	repeats  int  // how many fills in a row have had that value
 	changes  int  // how many fills in a row have had another value than the one before
-	unstored Hash // the values that have answered a miss, and have not been stored
+	unstored Hash // the values that have matched a miss, and have not been stored
 
 	floor      int // the lowest value of open since floorSince
 	floorSince time.Duration
@@ -92,7 +92,7 @@ func (l *Log[P]) Miss(now time.Duration, position P) {
 	l.lastCall = now
 }
 
-// Fill answers the newest open miss with a value. The position is set only for [Store].
+// Fill pairs a value with the newest open miss. The position is set only for [Store].
 func (l *Log[P]) Fill(now time.Duration, value Hash) (_ Action, position P) {
 	l.expire(now)
 	if l.open == 0 {
@@ -157,14 +157,14 @@ func (l *Log[P]) base() P {
 	return l.records[0].position
 }
 
-// Stored records that the cluster has stored a value that has answered a miss.
+// Stored records that the cluster has stored a value that has matched a miss.
 func (l *Log[P]) Stored(value Hash) {
 	if l.unstored == value {
 		l.unstored = noValue
 	}
 }
 
-// IsRepeat reports whether the last fill that answered a miss had the value.
+// IsRepeat reports whether the last fill that matched a miss had the value.
 func (l *Log[P]) IsRepeat(value Hash) bool { return value == l.value }
 
 // IsEmpty reports whether the log can be discarded.
@@ -193,7 +193,7 @@ func (l *Log[P]) expire(now time.Duration) {
 	}
 }
 
-// writeOff closes as many misses as have been open for two lifetimes. Otherwise the misses that are never answered
+// writeOff closes as many misses as have been open for two lifetimes. Otherwise the misses that are never matched
 // would add up forever in a key that is missed in every lifetime.
 func (l *Log[P]) writeOff(now time.Duration) {
 	l.closeOldest(l.floor)
@@ -201,7 +201,7 @@ func (l *Log[P]) writeOff(now time.Duration) {
 	l.floorSince = now
 }
 
-// closeOldest closes n misses that will not be answered in time, so they no longer precede any other.
+// closeOldest closes n misses that will not be matched in time, so they no longer precede any other.
 func (l *Log[P]) closeOldest(n int) {
 	for i := range l.records {
 		l.records[i].open = max(l.records[i].open-n, 0)

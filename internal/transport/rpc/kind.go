@@ -27,7 +27,7 @@ const (
 	KindPartition  Kind = 18
 	KindLease      Kind = 23
 
-	// KindConfirm asks whether members have applied a log entry; see package confirm.
+	// KindConfirm waits until members have applied a log entry; see package confirm.
 	KindConfirm Kind = 25
 
 	// KindPartitionRead reads keys from the replicas of partitions.

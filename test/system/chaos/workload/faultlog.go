@@ -28,7 +28,7 @@ type cut struct {
 	a, b string
 }
 
-// NewFaultLog returns an empty log for a run that began at start.
+// NewFaultLog returns an empty log for a run with the given start time.
 func NewFaultLog(start time.Time) *FaultLog { return &FaultLog{start: start} }
 
 // Cut records that a link is cut until the next call of Heal.
