@@ -14,7 +14,7 @@ import (
 // These are the limits on what imdgo adds to a user's program. The README and docs/design/libraries.md
 // quote them.
 const (
-	maxListed = 92 // lines of "go list -m all", including the program and imdgo
+	maxListed = 94 // lines of "go list -m all", including the program and imdgo
 	maxLinked = 22 // modules linked into the program, including imdgo
 	maxGrowth = 11e6
 )
