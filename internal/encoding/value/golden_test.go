@@ -1,7 +1,10 @@
 package value_test
 
 import (
+	"encoding/json"
 	"fmt"
+	"net/netip"
+	"reflect"
 	"testing"
 	"time"
 
@@ -10,7 +13,7 @@ import (
 )
 
 // A service reads the values that another release of imdgo, or of the MessagePack library, has
-// written. TestGoldenDirectory of package imdgo decodes such values.
+// written. TestGoldenDirectory in test/integration decodes such values.
 func TestGoldenValues(t *testing.T) {
 	type user struct {
 		Name   string
@@ -38,4 +41,61 @@ func encoded[V any](t *testing.T, v V) []byte {
 		t.Fatal(err)
 	}
 	return append([]byte{byte(codec.Encoding())}, b...)
+}
+
+// everyForm has a field for each way in which a part of a value is stored.
+type everyForm struct {
+	Base
+	Renamed   uint16 `msgpack:"n"`
+	Omitted   string `msgpack:",omitempty"`
+	Float32   float32
+	UUID      [4]byte
+	Array     [2]int
+	ByInt     map[int32]string
+	Tuple     asArray
+	Pointer   *Base
+	Nil       *Base
+	NilSlice  []int
+	Empty     []int
+	UTC       time.Time
+	Zoned     time.Time
+	Anys      []any
+	Encoder   custom
+	Marshaler garbage
+	Binary    netip.Addr
+	Text      shade
+	ByFields  NullString
+	Coded     Note
+}
+
+func TestGoldenForms(t *testing.T) {
+	zoned := time.Unix(1e9, 1).In(time.FixedZone("", -90*60))
+	want := everyForm{
+		Base: Base{1}, Renamed: 300, Float32: 0.5, UUID: [4]byte{2}, Array: [2]int{3, -3},
+		ByInt: map[int32]string{4: "a"}, Tuple: asArray{A: 5, B: 6}, Pointer: &Base{7}, Empty: []int{},
+		UTC: zoned.UTC(), Zoned: zoned, Anys: []any{int64(8), json.Number("9.0"), zoned, []byte{10}},
+		Encoder: custom{11, 12}, Marshaler: "\x0d", Binary: netip.MustParseAddr("192.0.2.14"), Text: 15,
+		ByFields: NullString{Valid: true}, Coded: *note("b"),
+	}
+	codec := mustCodec[everyForm](t, messageCodec)
+	b, err := codec.Encode(want)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := codec.Decode(golden.Bytes(t, "forms", b))
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("decoded\n%+v, error %v, want\n%+v", got, err, want)
+	}
+	golden.Bytes(t, "forms-fingerprint", fmt.Appendln(nil, codec.Fingerprint(), structuralFingerprint(t)))
+}
+
+// structuralFingerprint returns the fingerprint of a struct with exported fields that a codec stores as a whole.
+func structuralFingerprint(t *testing.T) uint32 {
+	type resource struct {
+		Base
+		Name   string `json:"name"`
+		Done   chan int
+		hidden int //nolint:unused // it must not count
+	}
+	return mustCodec[resource](t, jsonCodec).Fingerprint()
 }
