@@ -45,9 +45,16 @@ type Entry struct {
 // without a schema version. They are not marked, so a map with a TagsFunc does not read them.
 type Map struct {
 	kv            *kv.Map
-	typed         kv.Typed[string, []byte]
+	typed         bytesMap
 	keyKind       value.KeyKind
 	valueEncoding value.Encoding
+}
+
+// bytesMap is a *kv.Typed[string, []byte]. With that type in Map, every package that uses imdgo would compile all of
+// its methods.
+type bytesMap interface {
+	Key(key string) kv.Key
+	Read(ctx context.Context, key string, opts kv.ReadOptions) ([]byte, kv.Hit, error)
 }
 
 // Map opens an existing map, or returns ErrNotFound. The name of the default map is "".
@@ -59,7 +66,8 @@ func (m *Manager) Map(name string) (opened *Map, err error) {
 	}
 	keys := existing.Target.Type.KeyKind()
 	values := existing.Target.Format.Encoding()
-	return &Map{existing, kv.NewTyped[string, []byte](existing), value.KeyKind(keys), value.Encoding(values)}, nil
+	typed := kv.NewTyped[string, []byte](existing)
+	return &Map{existing, &typed, value.KeyKind(keys), value.Encoding(values)}, nil
 }
 
 // IsRaw reports whether m writes strings or bytes, which are stored unchanged.
