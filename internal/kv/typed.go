@@ -211,7 +211,7 @@ func (t *Typed[K, V]) TTL(key K) (time.Duration, bool) {
 	}
 	e, _ := t.m.local.lookup(context.Background(), t.keys.Encode(key), node.Guarantee{}) // errors count as misses
 	// Check that the value decodes. A raw value in the map's own format always does.
-	if e.Found() && (t.codec.Encoding() != value.Raw || e.Format != t.format) {
+	if e.Found() && (t.codec.Plan.Encoding() != value.Raw || e.Format != t.format) {
 		if _, err := t.decode(t.m.local, &e); err != nil {
 			t.m.Checker.WarnUnreadable(err)
 			return 0, false
@@ -372,7 +372,7 @@ func (t *Typed[K, V]) Range(w Walk, yield func(K, V) bool) error {
 func (t *Typed[K, V]) Increment(ctx context.Context, key K, delta V, opts WriteOptions) (sum V, err error) {
 	var bits uint64
 	var initial Value
-	if _, ok := t.codec.Integer(); ok { // otherwise increment fails
+	if _, ok := t.codec.Plan.Integer(); ok { // otherwise increment fails
 		bits = value.Bits(delta)
 		t.applyFuncs(&initial, key, delta, &opts)
 	}
@@ -422,7 +422,7 @@ func (t *Typed[K, V]) change(s *Shard, key K, old content,
 	}
 	updated := t.Value(key, v, &opts)
 	if updated.Err == nil && old.mayHaveOtherFields() {
-		updated.Bytes, updated.Err = t.codec.Merge(old.bytes, updated.Bytes)
+		updated.Bytes, updated.Err = t.codec.Plan.Merge(old.bytes, updated.Bytes)
 	}
 	next, err = t.m.newContent(s, t.keys.EncodeIn(new(value.KeyBuffer), key), old, updated)
 	if err != nil {

@@ -75,7 +75,7 @@ func TestCodecForAnyAppliesToTheWholeValue(t *testing.T) {
 	if got := strings.Join(seen, ","); got != want {
 		t.Errorf("the codec saw %s, want %s", got, want)
 	}
-	if _, ok := mustCodec[int](t, spy).Integer(); ok || mustCodec[[]byte](t, spy).Encoding() == value.Raw {
+	if _, ok := mustPlan[int](t, spy).Integer(); ok || mustPlan[[]byte](t, spy).Encoding() == value.Raw {
 		t.Error("a type with a codec is stored in its default way")
 	}
 }
@@ -113,7 +113,7 @@ func TestEmbeddedTypeWithACodecOrAMarshalerNeedNotBeExported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := c.HeapSize(&want, b, 1<<20, func(n int) int64 { return int64(n) }); !ok {
+	if _, ok := c.Plan.HeapSize(&want, b, 1<<20, func(n int) int64 { return int64(n) }); !ok {
 		t.Error("the value cannot be measured")
 	}
 }
@@ -194,20 +194,20 @@ func TestFingerprintFollowsTheExportedFieldsOfAPartWithACodec(t *testing.T) {
 		B Base
 	}
 	_ = hidden{}.state
-	whole := mustCodec[pair](t, jsonCodec).Fingerprint()
-	if got := mustCodec[*hidden](t, jsonCodec).Fingerprint(); got != whole {
+	whole := mustPlan[pair](t, jsonCodec).Fingerprint()
+	if got := mustPlan[*hidden](t, jsonCodec).Fingerprint(); got != whole {
 		t.Error("an unexported field, a pointer or the order of fields changes the fingerprint")
 	}
 	seen := map[uint32]bool{whole: true}
 	for name, got := range map[string]uint32{
 		"no codec":           fingerprint[pair](t),
-		"a codec for a part": mustCodec[pair](t, constant(Base{})).Fingerprint(),
-		"another field":      mustCodec[struct{ A, C Base }](t, jsonCodec).Fingerprint(),
-		"a nested change":    mustCodec[struct{ A, B Name }](t, jsonCodec).Fingerprint(),
-		"a tag":              mustCodec[renamed](t, jsonCodec).Fingerprint(),
-		"a time":             mustCodec[struct{ A, B time.Time }](t, jsonCodec).Fingerprint(),
-		"a note":             mustCodec[struct{ A, B Note }](t, jsonCodec).Fingerprint(),
-		"a recursive type":   mustCodec[everything](t, jsonCodec).Fingerprint(),
+		"a codec for a part": mustPlan[pair](t, constant(Base{})).Fingerprint(),
+		"another field":      mustPlan[struct{ A, C Base }](t, jsonCodec).Fingerprint(),
+		"a nested change":    mustPlan[struct{ A, B Name }](t, jsonCodec).Fingerprint(),
+		"a tag":              mustPlan[renamed](t, jsonCodec).Fingerprint(),
+		"a time":             mustPlan[struct{ A, B time.Time }](t, jsonCodec).Fingerprint(),
+		"a note":             mustPlan[struct{ A, B Note }](t, jsonCodec).Fingerprint(),
+		"a recursive type":   mustPlan[everything](t, jsonCodec).Fingerprint(),
 	} {
 		if seen[got] {
 			t.Errorf("%s does not change the fingerprint", name)
@@ -228,11 +228,11 @@ func TestMergeLeavesAPartWithACodecWhole(t *testing.T) {
 	checkMerge(t, mustCodec[custom](t), custom{1, 2}, custom{1, 3})
 }
 
-func checkMerge[V any](t *testing.T, c value.Typed[V], old, updated V) {
+func checkMerge[V any](t *testing.T, c *value.Typed[V], old, updated V) {
 	t.Helper()
 	stored, _ := c.Encode(old)
 	b, _ := c.Encode(updated)
-	b, err := c.Merge(stored, b)
+	b, err := c.Plan.Merge(stored, b)
 	got, decodeErr := c.Decode(b)
 	if err != nil || decodeErr != nil || !reflect.DeepEqual(got, updated) {
 		t.Errorf("update to %v resulted in %v, %v, %v", updated, got, err, decodeErr)

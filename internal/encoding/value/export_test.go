@@ -6,7 +6,7 @@ import (
 )
 
 // DecodeWithLibrary checks b, and lets msgpack's reflection decode all of it.
-func (t Typed[V]) DecodeWithLibrary(b []byte) (v V, err error) {
+func (t *Typed[V]) DecodeWithLibrary(b []byte) (v V, err error) {
 	defer func() {
 		if recover() != nil {
 			err = errors.New("msgpack panicked")

@@ -14,7 +14,7 @@ type sealed[T any] struct{ _ T }
 func (sealed[T]) MarshalText() ([]byte, error) { return nil, nil }
 func (*sealed[T]) UnmarshalText([]byte) error  { return nil }
 
-func fingerprint[V any](t *testing.T) uint32 { return mustCodec[V](t).Fingerprint() }
+func fingerprint[V any](t *testing.T) uint32 { return mustPlan[V](t).Fingerprint() }
 
 // fingerprintClasses returns the fingerprints of types, grouped by their stored shape.
 func fingerprintClasses(t *testing.T) [][]uint32 {

@@ -40,7 +40,7 @@ func encoded[V any](t *testing.T, v V) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return append([]byte{byte(codec.Encoding())}, b...)
+	return append([]byte{byte(codec.Plan.Encoding())}, b...)
 }
 
 // everyForm has a field for each way in which a part of a value is stored.
@@ -86,7 +86,7 @@ func TestGoldenForms(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("decoded\n%+v, error %v, want\n%+v", got, err, want)
 	}
-	golden.Bytes(t, "forms-fingerprint", fmt.Appendln(nil, codec.Fingerprint(), structuralFingerprint(t)))
+	golden.Bytes(t, "forms-fingerprint", fmt.Appendln(nil, codec.Plan.Fingerprint(), structuralFingerprint(t)))
 }
 
 // structuralFingerprint returns the fingerprint of a struct with exported fields that a codec stores as a whole.
@@ -97,5 +97,5 @@ func structuralFingerprint(t *testing.T) uint32 {
 		Done   chan int
 		hidden int //nolint:unused // it must not count
 	}
-	return mustCodec[resource](t, jsonCodec).Fingerprint()
+	return mustPlan[resource](t, jsonCodec).Fingerprint()
 }

@@ -49,7 +49,7 @@ func toBig[V integer](v V) *big.Int {
 
 func checkAdd[V integer](t *testing.T, stored []byte, old *big.Int, bits uint64) {
 	codec := typedOf[V]()
-	kind, _ := codec.Integer()
+	kind, _ := codec.Plan.Integer()
 	delta := V(bits)
 	exact := new(big.Int).Add(old, toBig(delta))
 	want := V(new(big.Int).And(exact, toBig(uint64(math.MaxUint64))).Uint64())
@@ -95,7 +95,7 @@ func TestTypesThatAreNotStoredAsIntegers(t *testing.T) {
 
 func isStoredAsInteger[V any]() bool {
 	codec := typedOf[V]()
-	_, ok := codec.Integer()
+	_, ok := codec.Plan.Integer()
 	return ok
 }
 

@@ -32,7 +32,7 @@ func toJSON[V any](t *testing.T, v V) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := JSON(c.Encoding(), stored)
+	text, err := JSON(c.Plan.Encoding(), stored)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,7 +54,7 @@ type Key interface{ comparable }
 const signBit = 1 << 63
 
 // A KeyCodec encodes and decodes keys of type K. Two keys have the same encoding if and only if they are equal.
-type KeyCodec[K Key] struct{ keyType }
+type KeyCodec[K Key] struct{ typ keyType }
 
 // A KeyBuffer holds the encoding of a short key.
 type KeyBuffer [128]byte
@@ -65,15 +65,18 @@ func NewKeyCodec[K Key]() (KeyCodec[K], error) {
 	return KeyCodec[K]{t}, err
 }
 
+// Kind returns the kind of the keys.
+func (c *KeyCodec[K]) Kind() KeyKind { return c.typ.kind }
+
 // Encode returns the encoding of k. If k is a string, the result aliases it.
-func (c *KeyCodec[K]) Encode(k K) string { return c.encode(pointerTo(&k)) }
+func (c *KeyCodec[K]) Encode(k K) string { return c.typ.encode(pointerTo(&k)) }
 
 // EncodeIn is like Encode, but does not allocate if the encoding fits buf. The result may alias buf.
-func (c *KeyCodec[K]) EncodeIn(buf *KeyBuffer, k K) string { return c.encodeIn(buf, pointerTo(&k)) }
+func (c *KeyCodec[K]) EncodeIn(buf *KeyBuffer, k K) string { return c.typ.encodeIn(buf, pointerTo(&k)) }
 
 // AsString returns the encoding of k if K is a string type. It is inlined, and needs no buffer.
 func (c *KeyCodec[K]) AsString(k K) (encoded string, ok bool) {
-	if c.kind != String {
+	if c.typ.kind != String {
 		return "", false
 	}
 	return pointerTo(&k).string(), true
@@ -82,7 +85,7 @@ func (c *KeyCodec[K]) AsString(k K) (encoded string, ok bool) {
 // Decode returns the key whose encoding is s. The key is a copy, because s may alias an entry, which a
 // caller that retains the key would keep alive.
 func (c *KeyCodec[K]) Decode(s string) (k K, err error) {
-	err = c.decode(pointerTo(&k), s)
+	err = c.typ.decode(pointerTo(&k), s)
 	return k, err
 }
 
@@ -112,9 +115,6 @@ func keyTypeOf(t reflect.Type) (keyType, error) {
 	}
 	return k, nil
 }
-
-// Kind returns the kind of the keys.
-func (t *keyType) Kind() KeyKind { return t.kind }
 
 func (t *keyType) encode(p pointer) string {
 	if t.kind == String {

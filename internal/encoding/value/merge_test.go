@@ -15,7 +15,7 @@ func merged[V, Stored any](t *testing.T, stored Stored, change func(*V)) string 
 		t.Fatal(err)
 	}
 	change(&v)
-	b, err := codec.Merge(old, encoded(t, v)[1:])
+	b, err := codec.Plan.Merge(old, encoded(t, v)[1:])
 	if err != nil {
 		t.Fatal(err)
 	}

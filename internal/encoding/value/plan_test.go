@@ -86,7 +86,7 @@ func normalized(v reflect.Value) any {
 
 // sameAsLibrary checks that the decoder accepts the same inputs as msgpack's reflection, with the same result. In an
 // any, they accept different map keys on purpose.
-func sameAsLibrary[V any](t *testing.T, c value.Typed[V], b []byte, hasAny bool) {
+func sameAsLibrary[V any](t *testing.T, c *value.Typed[V], b []byte, hasAny bool) {
 	t.Helper()
 	got, err := c.Decode(b)
 	if value.Check(b) != nil {

@@ -22,13 +22,19 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 )
 
-func mustCodec[V any](t testing.TB, codecs ...value.Codec) value.Typed[V] {
+func mustCodec[V any](t testing.TB, codecs ...value.Codec) *value.Typed[V] {
+	t.Helper()
+	codec := value.As[V](mustPlan[V](t, codecs...))
+	return &codec
+}
+
+func mustPlan[V any](t testing.TB, codecs ...value.Codec) *value.Plan {
 	t.Helper()
 	p, err := value.NewPlan(reflect.TypeFor[V](), codecs)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return value.As[V](p)
+	return p
 }
 
 // roundTrip returns v after encoding and decoding.
@@ -288,7 +294,7 @@ func TestLibraryEncodesThePartsThatNeedNothingElse(t *testing.T) {
 		Addr  netip.Addr
 		Score float64
 	}
-	if !mustCodec[[]*plain](t).IsNative() || mustCodec[[]event](t).IsNative() || mustCodec[list](t).IsNative() {
+	if !mustPlan[[]*plain](t).IsNative() || mustPlan[[]event](t).IsNative() || mustPlan[list](t).IsNative() {
 		t.Error("want msgpack to encode a plain struct, but neither a time nor a recursive type")
 	}
 }
@@ -449,14 +455,14 @@ func TestCodecEncoding(t *testing.T) {
 		got  value.Encoding
 		want value.Encoding
 	}{
-		"string": {mustCodec[string](t).Encoding(), value.Raw}, "label": {mustCodec[label](t).Encoding(), value.Raw},
-		"[]byte": {mustCodec[[]byte](t).Encoding(), value.Raw}, "blob": {mustCodec[blob](t).Encoding(), value.Raw},
-		"garbage":    {mustCodec[garbage](t).Encoding(), value.Msgpack},
-		"net.IP":     {mustCodec[net.IP](t).Encoding(), value.Msgpack},
-		"RawMessage": {mustCodec[msgpack.RawMessage](t).Encoding(), value.Msgpack},
-		"any":        {mustCodec[any](t).Encoding(), value.Msgpack},
-		"[4]byte":    {mustCodec[[4]byte](t).Encoding(), value.Msgpack},
-		"int":        {mustCodec[int](t).Encoding(), value.Msgpack},
+		"string": {mustPlan[string](t).Encoding(), value.Raw}, "label": {mustPlan[label](t).Encoding(), value.Raw},
+		"[]byte": {mustPlan[[]byte](t).Encoding(), value.Raw}, "blob": {mustPlan[blob](t).Encoding(), value.Raw},
+		"garbage":    {mustPlan[garbage](t).Encoding(), value.Msgpack},
+		"net.IP":     {mustPlan[net.IP](t).Encoding(), value.Msgpack},
+		"RawMessage": {mustPlan[msgpack.RawMessage](t).Encoding(), value.Msgpack},
+		"any":        {mustPlan[any](t).Encoding(), value.Msgpack},
+		"[4]byte":    {mustPlan[[4]byte](t).Encoding(), value.Msgpack},
+		"int":        {mustPlan[int](t).Encoding(), value.Msgpack},
 	} {
 		if c.got != c.want {
 			t.Errorf("%s: %v", name, c.got)

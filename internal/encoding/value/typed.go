@@ -78,8 +78,8 @@ func (p *Plan) Equal(a, b []byte) bool {
 
 // Typed encodes and decodes values of type V. It is safe for concurrent use.
 type Typed[V any] struct {
-	*Plan
-	raw class // classString or classBytes if the encoding is Raw
+	Plan *Plan // not embedded, because the compiler would generate a wrapper of each of its methods for each V
+	raw  class // classString or classBytes if the encoding is Raw
 }
 
 // As returns the typed view of p. It panics unless p is a plan for V.
@@ -96,7 +96,7 @@ func (p *Plan) rawClass(t reflect.Type) class {
 }
 
 // Encode returns the encoding of v. A Raw result aliases v. Any other result passes [Check].
-func (t Typed[V]) Encode(v V) ([]byte, error) {
+func (t *Typed[V]) Encode(v V) ([]byte, error) {
 	switch t.raw {
 	case classString:
 		return sharedBytes(pointerTo(&v).string()), nil
@@ -105,18 +105,18 @@ func (t Typed[V]) Encode(v V) ([]byte, error) {
 	}
 	variable := new(V) // v itself would escape to the heap in the cases above, too
 	*variable = v
-	return t.encodeValue(reflect.ValueOf(variable).Elem())
+	return t.Plan.encodeValue(reflect.ValueOf(variable).Elem())
 }
 
 // Decode decodes b, which must never change, because the strings of the result may share its memory; see
 // [MayShare]. Byte slices are copies. Decode validates b, and never panics.
-func (t Typed[V]) Decode(b []byte) (v V, err error) {
+func (t *Typed[V]) Decode(b []byte) (v V, err error) {
 	err = t.DecodeInto(b, &v)
 	return v, err
 }
 
 // DecodeInto is like Decode, but saves copying the value. *v must be zero, and is so again after an error.
-func (t Typed[V]) DecodeInto(b []byte, v *V) error {
+func (t *Typed[V]) DecodeInto(b []byte, v *V) error {
 	switch t.raw {
 	case classString:
 		pointerTo(v).setString(sharedString(b))
@@ -125,7 +125,7 @@ func (t Typed[V]) DecodeInto(b []byte, v *V) error {
 		pointerTo(v).setByteSlice(cloneBytes(b))
 		return nil
 	}
-	err := t.decodeValue(b, pointerTo(v))
+	err := t.Plan.decodeValue(b, pointerTo(v))
 	if err != nil {
 		var zero V
 		*v = zero
