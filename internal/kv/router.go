@@ -14,6 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // A router maps keys to shards.
@@ -47,7 +48,7 @@ type partitionRouter struct {
 	opened   *registry.Map            // nil if the map was opened with [OpenExisting]
 	metadata *Shard                   // the empty map in the metadata group that reserves the name
 	shards   atomic.Pointer[[]*Shard] // nil until open first succeeds
-	opening  chan struct{}            // a semaphore, held while a call opens the partitions
+	opening  wait.Mutex               // held while a call opens the partitions
 
 	// unroutable is set by [OpenExisting] if the keys have a PartitionKey, which cannot be computed without
 	// their Go type. Any partition may then hold a given key.
@@ -63,7 +64,6 @@ func newPartitionRouter(s *Store, target command.Target, keyed bool, declare []c
 		target:   target,
 		declare:  declare,
 		metadata: newReplicatedShard(s, s.node.Table(target.Name), reserved, nil),
-		opening:  make(chan struct{}, 1),
 	}
 }
 
@@ -79,12 +79,10 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	}
 	ctx, cancel := s.WithTimeout(ctx)
 	defer cancel()
-	select {
-	case r.opening <- struct{}{}:
-		defer func() { <-r.opening }()
-	case <-ctx.Done():
-		return nil, errs.WithContext(ctx, errs.ErrTimeout)
+	if err := r.opening.Lock(ctx); err != nil {
+		return nil, errs.WithCause(errs.ErrTimeout, err)
 	}
+	defer r.opening.Unlock()
 	if shards := r.current(); shards != nil {
 		return shards, nil
 	}

@@ -18,12 +18,7 @@ const (
 )
 
 // wake makes r take another step.
-func (r *request) wake() {
-	select {
-	case r.woken <- struct{}{}:
-	default:
-	}
-}
+func (r *request) wake() { wait.Notify(r.woken) }
 
 // wait returns when each waiter has an outcome, or one has failed. Meanwhile, it starts the calls that are due.
 func (r *request) wait(waiters []*waiter) (failed *waiter, err error) {

@@ -96,7 +96,7 @@ func (m *Member) ProposeLimit() {
 
 // changeMembers calls change with the configuration lock held, unless the term is over.
 func (l *leadership) changeMembers(ctx context.Context, change func() error) error {
-	release, err := l.cfg.Process.configLock.acquire(ctx)
+	release, err := l.cfg.Process.lockConfig(ctx)
 	if err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ func (l *leadership) pollUnresponsive(ctx context.Context) {
 // removeDead removes the member that [health.Table.Dead] returns. It removes one member per tick, because
 // each removal changes the quorum.
 func (l *leadership) removeDead(ctx context.Context) {
-	release, err := l.cfg.Process.configLock.acquire(ctx)
+	release, err := l.cfg.Process.lockConfig(ctx)
 	if err != nil {
 		return // no longer the leader
 	}
@@ -179,7 +179,7 @@ func (l *leadership) reconcileProtocol(ctx context.Context) {
 	if protocol.Newest == protocol.First {
 		return
 	}
-	release, err := l.cfg.Process.configLock.acquire(ctx)
+	release, err := l.cfg.Process.lockConfig(ctx)
 	if err != nil {
 		return // no longer the leader
 	}
@@ -222,7 +222,7 @@ func (l *leadership) handleTransfer(ctx context.Context, to transport.NodeID) er
 func (l *leadership) transferLeadership(ctx context.Context) error {
 	successors := l.successors(ctx)
 	if len(successors) == 0 {
-		release, err := l.cfg.Process.configLock.acquire(ctx)
+		release, err := l.cfg.Process.lockConfig(ctx)
 		if err != nil {
 			return err
 		}

@@ -3,11 +3,11 @@ package membership
 import (
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // Process holds the membership state that all incarnations of a process share. The zero value is ready to
@@ -18,7 +18,7 @@ type Process struct {
 	Replaced, SplitBrain ClusterSet
 
 	machine       atomic.Pointer[machine] // of the latest incarnation
-	configLock    chanMutex               // held during configuration changes
+	configLock    wait.Mutex              // held during configuration changes
 	pendingLeaves pendingLeaves
 	// shutdownStarted is set when Close or Leave is called. The node may still be transferring its partition
 	// replicas.
@@ -45,22 +45,12 @@ func (p *Process) MarkStopping() { p.shutdownStarted.Store(true) }
 // leader.
 func (p *Process) MarkClosing() { p.replicasTransferred.Store(true) }
 
-// chanMutex is a mutex built on a channel. It replaces sync.Mutex because it is held across Raft operations,
-// and waiting on a sync.Mutex keeps synctest's clock from advancing.
-type chanMutex struct {
-	once  sync.Once
-	token chan struct{}
-}
-
-// acquire waits for the lock or for ctx to be done. The returned function releases the lock.
-func (l *chanMutex) acquire(ctx context.Context) (release func(), err error) {
-	l.once.Do(func() { l.token = make(chan struct{}, 1) })
-	select {
-	case l.token <- struct{}{}:
-		return func() { <-l.token }, nil
-	case <-ctx.Done():
-		return nil, fmt.Errorf("waiting for another configuration change: %w", ctx.Err())
+// lockConfig waits until no other configuration change is running, or ctx is done.
+func (p *Process) lockConfig(ctx context.Context) (release func(), err error) {
+	if err := p.configLock.Lock(ctx); err != nil {
+		return nil, fmt.Errorf("waiting for another configuration change: %w", err)
 	}
+	return p.configLock.Unlock, nil
 }
 
 // Recovered records that the node is about to start a cluster that replaces its previous one. now is the wall

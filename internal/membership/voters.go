@@ -181,7 +181,7 @@ func (l *leadership) hasSuccessor(ctx context.Context) bool {
 // spread over more zones. When a voter is replaced, its demotion immediately follows the promotion of its
 // successor, because the even number of voters in between tolerates fewer failures.
 func (l *leadership) reconcileVoters(ctx context.Context) {
-	release, err := l.cfg.Process.configLock.acquire(ctx)
+	release, err := l.cfg.Process.lockConfig(ctx)
 	if err != nil {
 		return // no longer the leader
 	}
@@ -279,7 +279,7 @@ func (l *leadership) handleCheckRole(ctx context.Context, sender transport.NodeI
 		l.cfg.Seeds.Addresses(lookup, 0) // a new pod may have appeared in DNS just now
 		cancel()
 	}
-	release, err := l.cfg.Process.configLock.acquire(ctx) // wait for any uncommitted demotion
+	release, err := l.cfg.Process.lockConfig(ctx) // wait for any uncommitted demotion
 	if err != nil {
 		return err
 	}

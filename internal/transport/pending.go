@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // minPendingAge is how old a handshake must be before a newer one can evict it. A node sends its preamble
@@ -152,10 +154,7 @@ func (p *pendingHandshakes) finish(h *handshake) bool {
 		return false
 	}
 	p.remove(h)
-	select {
-	case p.freed <- struct{}{}:
-	default:
-	}
+	wait.Notify(p.freed)
 	return true
 }
 

@@ -80,17 +80,16 @@ type Client struct {
 	stop      context.CancelFunc
 	checkedIn atomic.Bool // a check-in has succeeded
 
-	// turn is held during a check-in, and guards the fields below. A wait for it can be canceled.
-	turn           chan struct{}
-	attempted      bool   // a check-in may be in the log
-	cluster        uint64 // the cluster of the last check-in that succeeded
-	clusterChanges uint64 // the value of [Node.ClusterChanges] that has been reported
-	dropped        uint64 // the value of [Queue.Dropped] that has been reported
+	turn           wait.Mutex // held during a check-in; guards the fields below
+	attempted      bool       // a check-in may be in the log
+	cluster        uint64     // the cluster of the last check-in that succeeded
+	clusterChanges uint64     // the value of [Node.ClusterChanges] that has been reported
+	dropped        uint64     // the value of [Queue.Dropped] that has been reported
 }
 
 // NewClient returns a client that stops when closing is canceled. The caller must call Run.
 func NewClient(closing context.Context, n Node, q Queue, log hclog.Logger) *Client {
-	c := &Client{node: n, queue: q, log: log, turn: make(chan struct{}, 1)}
+	c := &Client{node: n, queue: q, log: log}
 	c.running, c.stop = context.WithCancel(closing)
 	return c
 }
@@ -208,12 +207,10 @@ func (c *Client) CheckOut(ctx context.Context) {
 }
 
 func (c *Client) inTurn(ctx context.Context, f func() error) error {
-	select {
-	case c.turn <- struct{}{}:
-	case <-ctx.Done():
-		return errs.WithContext(ctx, errs.ErrTimeout)
+	if err := c.turn.Lock(ctx); err != nil {
+		return errs.WithCause(errs.ErrTimeout, err)
 	}
-	defer func() { <-c.turn }()
+	defer c.turn.Unlock()
 	return f()
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // Group is the Raft group that a [Preparer] admits writes to.
@@ -23,7 +24,7 @@ type Preparer struct {
 	metadata *metadataGroup
 	part     *PartitionCopy // nil in a replicated map, whose options are in the same group as its entries
 
-	preparing     chan struct{} // a semaphore, held while a write runs Prepare
+	preparing     wait.Mutex    // held while a write runs Prepare
 	preparedEpoch atomic.Uint64 // the value of epoch() when Prepare last succeeded; 0 if it must run again
 }
 
@@ -38,8 +39,7 @@ type PartitionCopy struct {
 // NewPreparer returns the preparer for a handle's writes to the metadata group. opened may be nil. declared reports
 // whether the handle itself requires options.
 func (c *Client) NewPreparer(opened *Map, declared bool, g Group) *Preparer {
-	return &Preparer{opened: opened, declared: declared, group: g, preparing: make(chan struct{}, 1),
-		metadata: c.metadata}
+	return &Preparer{opened: opened, declared: declared, group: g, metadata: c.metadata}
 }
 
 // NewPartitionPreparer is like [Client.NewPreparer], for the writes to a partition.
@@ -86,12 +86,10 @@ func (p *Preparer) hasOptionsToPrepare() bool {
 // wait. rejected means that the group has just reported the options as missing, regardless of what the local
 // replica shows.
 func (p *Preparer) Prepare(ctx context.Context, rejected bool) error {
-	select {
-	case p.preparing <- struct{}{}:
-		defer func() { <-p.preparing }()
-	case <-ctx.Done():
-		return errs.WithContext(ctx, errs.ErrTimeout)
+	if err := p.preparing.Lock(ctx); err != nil {
+		return errs.WithCause(errs.ErrTimeout, err)
 	}
+	defer p.preparing.Unlock()
 	if p.IsPrepared() {
 		return nil
 	}
