@@ -29,20 +29,23 @@ type origin struct {
 	cluster  uint64
 	version  uint64 // of the replica
 	sequence uint64 // Group.sequence
-	writes   uint64 // missedKey.writes
+	writes   uint64 // missedKey.totalWrites
 	start    node.Moment
 }
 
 // A missedKey is a key with recent misses of [Aside.Get].
 type missedKey struct {
-	tracking fsm.Tracking
-	writes   atomic.Uint64 // advances when this node writes or invalidates the key, or stops counting that
+	tracking  fsm.Tracking
+	writes    atomic.Uint64  // advances when this node writes or invalidates the key, or stops counting that
+	mapWrites *atomic.Uint64 // advances when it does so for all keys of the map
 
 	// Guarded by missTable.mu.
 	log      misses.Log[origin]
 	lastMiss node.Moment
 	cost     int64
 }
+
+func (k *missedKey) totalWrites() uint64 { return k.writes.Load() + k.mapWrites.Load() }
 
 // A missTable holds the recent misses of all maps on this node. It borrows its memory from the node-local cache, and
 // discards the keys with the oldest misses if that runs out.
@@ -51,14 +54,15 @@ type missTable struct {
 	epoch time.Time    // of the times in the logs
 	bytes atomic.Int64 // written with mu held
 
-	mu      sync.Mutex // guards the fields below
-	keys    *simplelru.LRU[local.Key, *missedKey]
-	peakLen int         // the most keys that the current LRU has held
-	sweeper *time.Timer // calls sweep periodically while there are keys
+	mu        sync.Mutex // guards the fields below
+	keys      *simplelru.LRU[local.Key, *missedKey]
+	mapWrites map[string]*atomic.Uint64 // by map; see missedKey
+	peakLen   int                       // the most keys that the current LRU has held
+	sweeper   *time.Timer               // calls sweep periodically while there are keys
 }
 
 func newMissTable(env environment) *missTable {
-	t := &missTable{environment: env, epoch: time.Now()}
+	t := &missTable{environment: env, epoch: time.Now(), mapWrites: make(map[string]*atomic.Uint64)}
 	t.keys = t.newLRU()
 	t.sweeper = panics.AfterFunc(t.store.Fail, missSweepInterval, t.sweep)
 	t.sweeper.Stop()
@@ -84,13 +88,16 @@ func (t *missTable) addMiss(key local.Key, s shard, sequence uint64) {
 	}
 	k, ok := t.keys.Get(key)
 	if !ok {
-		k = &missedKey{log: misses.Log[origin]{Lifetime: t.timeout}}
+		if t.mapWrites[key.Map] == nil {
+			t.mapWrites[key.Map] = new(atomic.Uint64)
+		}
+		k = &missedKey{mapWrites: t.mapWrites[key.Map], log: misses.Log[origin]{Lifetime: t.timeout}}
 		k.tracking, _ = s.Track(key.Key)
 		t.keys.Add(key, k)
 		t.peakLen = max(t.peakLen, t.keys.Len())
 	}
 	o.version = t.replica.Version()
-	o.writes = k.writes.Load()
+	o.writes = k.totalWrites()
 	k.lastMiss = o.start
 	k.log.Miss(t.now(), o)
 	t.setCost(k, missedKeyOverhead+int64(len(key.Key)+k.log.Bytes()))
@@ -109,7 +116,7 @@ type match struct {
 }
 
 // isSuperseded reports whether this node may have written or invalidated the key since the origin.
-func (m *match) isSuperseded() bool { return m.key.writes.Load() != m.origin.writes }
+func (m *match) isSuperseded() bool { return m.key.totalWrites() != m.origin.writes }
 
 // match pairs a value with the newest open miss of its key; see [misses.Log.Fill].
 func (t *missTable) match(key local.Key, value misses.Hash) match {
@@ -154,11 +161,8 @@ func (t *missTable) addWrite(key local.Key) {
 func (t *missTable) addWriteToAll(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, key := range t.keys.Keys() {
-		if key.Map == name {
-			k, _ := t.keys.Peek(key)
-			k.writes.Add(1)
-		}
+	if n := t.mapWrites[name]; n != nil {
+		n.Add(1)
 	}
 }
 
