@@ -225,14 +225,14 @@ func (l *Load) Await(ctx context.Context, timeout time.Duration, keys []string, 
 	return Response{r.Result, r.Index}, err
 }
 
-// Release releases the leases on keys. If the request is lost, they expire within a second. l may be nil.
+// Release releases the leases on keys. If the request is lost, they expire within a second.
 //
 // absent[i] reports that the data source has no value for keys[i]; absent may be nil. The leader passes
 // that result on to the nodes that are waiting for the key. If any key is absent, Release waits up to
 // Timeout for the leader's response. Otherwise a call that starts later on another node could receive this
 // outdated result.
 func (l *Load) Release(keys []string, absent []bool) {
-	if l == nil || len(keys) == 0 {
+	if len(keys) == 0 {
 		return
 	}
 	if !slices.Contains(absent, true) {

@@ -27,12 +27,8 @@ type Renewal struct {
 }
 
 // Hold renews the leases on keys until they are released or ctx is done, and calls onRenewal with each
-// response. since is a version up to which the keys are known to be unchanged. If l is nil, Hold returns
-// nil.
+// response. since is a version up to which the keys are known to be unchanged.
 func (l *Load) Hold(ctx context.Context, keys []string, since uint64, onRenewal func(Renewal)) *Hold {
-	if l == nil {
-		return nil
-	}
 	start := time.Now()
 	delay := PollInterval
 	if l.waited { // this may be a backup load, which must learn promptly if the original load stores a value
@@ -85,9 +81,9 @@ func (h *Hold) renew(ctx context.Context, start time.Time, since uint64, onRenew
 }
 
 // Release stops the renewals, and calls [Load.Release] for the held keys. Only the first call takes effect.
-// h may be nil.
 func (h *Hold) Release(absent []bool) {
-	if h != nil && !h.released.Swap(true) {
+	wasReleased := h.released.Swap(true)
+	if !wasReleased {
 		h.timer.Stop()
 		h.load.Release(h.keys, absent)
 	}
