@@ -197,7 +197,7 @@ func (copyOnRead) applyMap(s *kv.MapOptions) error {
 //
 // The wait adds up to two round trips. As in [Map.Invalidate], it lasts at most a second, ends when the context is
 // done, and never fails the write. An instance that does not respond delays writes once, and is then skipped until it
-// has caught up. It serves old values meanwhile, unless you bound that with [MaxStaleness].
+// has caught up. Until then, it serves old values, unless you bound that with [MaxStaleness].
 //
 // Open the map with WaitForAll on every instance that writes it. [OpenPartitionedMap] returns [ErrInvalid] for this
 // option.

@@ -35,7 +35,7 @@ func (l *limiter) setBudget(b command.Budget) {
 	l.state.setBudget(b)
 }
 
-// startLogEntry removes the expired entries that the leader asks for, and keeps its other decisions for the
+// startLogEntry removes as many expired entries as the leader has decided, and keeps its other decisions for the
 // operations of the log entry at index.
 func (l *limiter) startLogEntry(index uint64, d *command.Decisions) error {
 	l.logIndex = index

@@ -30,7 +30,7 @@ type raftGroup interface {
 }
 
 // A backend reads the state of one shard. In the metadata group, this node always holds that state. In a partition,
-// it may have to ask another node. A backend disregards pending invalidations, which the [Shard] applies.
+// it may have to call another node. A backend disregards pending invalidations, which the [Shard] applies.
 type backend interface {
 	// lookup returns the entry under key, with the consistency g.
 	lookup(ctx context.Context, key string, g node.Guarantee) (group.Entry, error)

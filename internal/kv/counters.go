@@ -25,6 +25,16 @@ type Counters struct {
 	LastMismatch atomic.Pointer[Mismatch] // the latest such value; updated at most about once a second
 }
 
+// CountRead counts a lookup of GetOrLoad or Aside that found no usable entry in the map. hit reports whether the
+// value was found in this node's unreplicated cache of loaded values instead.
+func (c *Counters) CountRead(hit bool) {
+	if hit {
+		c.Hits.add()
+	} else {
+		c.Misses.add()
+	}
+}
+
 // Loads counts the loads of GetOrLoad.
 type Loads struct {
 	Loaded, Failed         atomic.Uint64 // calls of a load function that succeeded and that failed, respectively
@@ -127,16 +137,6 @@ const (
 	stripeBits = 5
 	stripes    = 1 << stripeBits
 )
-
-// CountRead counts a GetOrLoad lookup that found no usable entry in the map. hit reports whether the value
-// was found in this node's unreplicated cache of loaded values instead.
-func (c *Counters) CountRead(hit bool) {
-	if hit {
-		c.Hits.add()
-	} else {
-		c.Misses.add()
-	}
-}
 
 // counter is a striped event counter, for use on the hot path.
 type counter [stripes]struct {

@@ -6,8 +6,9 @@
 // members. A [Partitioned] map has one shard in each partition. A router finds the shard of a key, and each
 // shard's backend hides how its kind of group is read.
 //
-// Package invalidation holds the keys and tags that are waiting for their removal, and package registry keeps the
-// options of the maps up to date in the cluster. Neither knows the types of this package.
+// Package invalidation holds the keys and tags that are waiting for their removal, package checkin tells the cluster
+// that none is lost, and package registry keeps the options of the maps up to date. None of them knows the types of
+// this package.
 //
 // These types work on encoded keys and values. Only [Typed] knows the caller's key and value types. The
 // compiler instantiates generic code for each pair of types, so keep Typed small, and do not embed fields

@@ -58,7 +58,7 @@ type History interface {
 }
 
 // History returns a history that includes every change that reads on this node may have seen. That is the local
-// replica's, unless it is missing or lags behind those reads, and the leader can be asked instead.
+// replica's, unless it is missing or lags behind those reads, and the leader is reachable.
 func (s *Shard) History() History {
 	if s.Err == nil && s.backend.readsLocally() {
 		return replicaHistory{s.Table}

@@ -53,7 +53,7 @@ type Store struct {
 
 	numWaiting atomic.Int64 // the calls that wait for the other members, or are about to
 	closed     atomic.Bool
-	goroutines panics.Group    // loads, updates, renewals, invalidations, the reconciler, and the watch dispatchers
+	goroutines panics.Group    // all background work of the maps
 	closing    context.Context // canceled when the cache closes
 	cancel     context.CancelFunc
 }
@@ -101,8 +101,7 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 }
 
 // MaxLocalBytes returns the current memory limit of this node's unreplicated cache of loaded values. That
-// cache, the queued invalidations and the cache of decoded values share one budget; decoded values get what
-// the other two leave.
+// cache, the pending invalidations and the read tables share one budget; the tables get what the other two leave.
 func (s *Store) MaxLocalBytes() int64 {
 	limit := s.node.MetadataState().Local.Limit()
 	return max(limit-pendingMemory{s.node}.Limit(), limit/2)

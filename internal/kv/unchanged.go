@@ -148,7 +148,7 @@ type TagCheck struct {
 }
 
 // CheckTags fills in First and Now of the checks, which must fit into one lease request. For a replicated map, it
-// consults the local replica. For a partitioned map, it asks the partition's leader. It leaves a check that it
+// consults the local replica. For a partitioned map, it queries the partition's leader. It leaves a check that it
 // cannot make unchanged.
 func (s *Shard) CheckTags(ctx context.Context, timeout time.Duration, checks []*TagCheck) {
 	if s.Err == nil {

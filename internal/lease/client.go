@@ -142,7 +142,7 @@ func (c *Client) Lookup(ctx context.Context, deadline time.Time, keys []string) 
 	return Result{Changed: r.Changed[at:][:len(keys)], Removed: r.Removed[at:][:len(keys)], Version: r.Version}, nil
 }
 
-// FirstInvalidations asks the leader whether tags have been invalidated. first[i] is the version of the
+// FirstInvalidations checks with the leader whether tags have been invalidated. first[i] is the version of the
 // first invalidation of any tag in tags[i] after since[i], or 0 if there was none. version is the group's
 // current version. first is nil if the leader does not respond.
 func (c *Client) FirstInvalidations(ctx context.Context, timeout time.Duration, tags []command.Tags,

@@ -31,7 +31,7 @@ type Renewal struct {
 func (l *Load) Hold(ctx context.Context, keys []string, since uint64, onRenewal func(Renewal)) *Hold {
 	start := time.Now()
 	delay := PollInterval
-	if l.waited { // this may be a backup load, which must learn promptly if the original load stores a value
+	if l.waited { // this may be a hedge, which must learn promptly if the original load stores a value
 		delay = 0
 	}
 	h := &Hold{load: l, keys: keys}

@@ -206,9 +206,8 @@ func (t *loadTable) acquire(q *acquire, process uint64) Result {
 			return Found, nil
 		}
 		v.revoke(func(h holder) bool { return v.now.Sub(h.start) >= q.MaxAge })
-		// A process never waits for its own lease. It runs one load per key, so if it still holds the
-		// lease, either it has abandoned the previous load, or this request overtook that load's release
-		// request.
+		// A process never waits for its own lease. If it still holds the lease, it is taking over from a slow or
+		// abandoned load, or this request has overtaken that load's release request.
 		if h := v.find(v.requester); h != nil {
 			h.owner = v.requester
 			h.expires = v.now.Add(loadTTL)

@@ -126,7 +126,7 @@ func (g *Group) newFill(f *fetch, h hit, r result, m match) *call {
 	c.advance(m.origin.version)
 	c.tagsVersion = m.origin.version
 	c.start = m.origin.start
-	if f.isEventual() { // measured from the oldest miss of a hot key, a node-local value would expire at once
+	if f.isEventual() { // measured from the oldest miss of a hot key, a node-local value would have expired
 		c.start = m.lastMiss
 	}
 	c.isReload = isReload

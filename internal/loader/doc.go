@@ -33,7 +33,7 @@
 //   - when it has waited for responses of the cluster for a third of its time;
 //   - at three quarters of its time, unless this node has started a load of the key since it arrived.
 //
-// The rule does not ask whose function the waiter has been waiting for. Two limits can delay the new call. A request's
+// It does not matter whose function the waiter has been waiting for. Two limits can delay the new call. A request's
 // function runs at most once at a time, so a fetch drops the keys that it is granted while that function is busy. And
 // a key has at most two loads that a new waiter could use: a third replaces the second once its owner has left.
 //

@@ -20,7 +20,7 @@ const (
 // wake makes r take another step.
 func (r *request) wake() { wait.Notify(r.woken) }
 
-// wait returns when each waiter has an outcome, or one has failed. Meanwhile, it starts the calls that are due.
+// wait starts the calls that are due, until each waiter has an outcome or one has failed.
 func (r *request) wait(waiters []*waiter) (failed *waiter, err error) {
 	g := r.group
 	defer errs.Catch(g.store.Fail, &err)
@@ -221,7 +221,7 @@ type joinedLoad struct {
 // confirm makes waiters leave the loads whose values may be too old for them.
 //
 // Another node may have removed a key after its load started, without this node knowing yet. Before a
-// request uses a running load, it therefore asks the leader whether the key has changed. If the leader does
+// request uses a running load, it therefore checks with the leader whether the key has changed. If the leader does
 // not respond, the request uses the load only if it started within the map's MaxStaleness.
 func (r *request) confirm(all []joinedLoad) {
 	if len(all) == 0 {

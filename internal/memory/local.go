@@ -48,7 +48,7 @@ func (l *Local) Reserve(bytes int64) {
 	l.limitCache()
 }
 
-// SetLimit sets the limit, and shrinks the cache at once. The caller must then release its locks, and call
+// SetLimit sets the limit, and shrinks the cache to fit. The caller must then release its locks, and call
 // [Local.Shrink].
 func (l *Local) SetLimit(bytes int64) {
 	if l.limit.Load() == bytes {

@@ -46,7 +46,7 @@ func (s *Signal) wake() {
 	}
 }
 
-// Await blocks until done returns true, which it checks at once and after every broadcast. It returns false if ctx
+// Await blocks until done returns true, which it checks first and after every broadcast. It returns false if ctx
 // is done first.
 func (s *Signal) Await(ctx context.Context, done func() bool) bool {
 	if done() {

@@ -81,7 +81,7 @@ func (r *Reporter) reportStalls(checkIns []fsm.CheckIn, now int64) {
 			r.Log.Warn("member has not confirmed its invalidations, so GetOrLoad reloads each entry once a minute",
 				"event", "check_in_overdue", "member", in.Member,
 				"age", time.Duration(now-in.Through).Round(time.Second),
-				"remedy", "restart or reconnect the member; if it is gone for good, remove it from the cluster")
+				"remedy", "restart or reconnect the member; if it is permanently gone, remove it from the cluster")
 		}
 	}
 }

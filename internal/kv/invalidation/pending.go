@@ -36,7 +36,7 @@ const (
 type cursor struct {
 	Group
 
-	running  bool        // a goroutine serves the cursor, or has stopped for good
+	running  bool        // a goroutine serves the cursor, or has stopped permanently
 	stopped  bool        // the node has stopped, so there will be no more attempts
 	retired  bool        // the group is from a previous number of partitions
 	failing  bool        // after a failed attempt, or in an outage; [Memory.Limit] then applies

@@ -48,7 +48,7 @@ type Registry struct {
 	// Fail stops the node after a panic.
 	Fail func(error)
 
-	mu          sync.Mutex // guards all
+	mu          sync.Mutex // guards dispatchers
 	dispatchers map[watchedMap]*dispatcher
 }
 

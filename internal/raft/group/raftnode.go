@@ -13,10 +13,10 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// A raftNode is a raft.Raft together with its transport. It answers the questions that need both: who leads, in which
+// A raftNode is a raft.Raft together with its transport. It reports what depends on both: who leads, in which
 // term, and how far the followers have come.
 //
-// Raft depends on the replica's storage and state machine, which in turn ask the raftNode. It is therefore created
+// Raft depends on the replica's storage and state machine, which in turn use the raftNode. It is therefore created
 // empty, and only currentTerm may be called until Raft starts.
 type raftNode struct {
 	self *Identity

@@ -19,7 +19,7 @@ type Entry struct {
 	Expiry  int64  `msgpack:"expiry"`  // in cluster time; 0 if the entry does not expire
 
 	Format command.Format `msgpack:"format"`
-	Birth  uint64         `msgpack:"birth"` // cluster time from which the entry's age counts; an [store.Birth]
+	Birth  uint64         `msgpack:"birth"` // cluster time from which the entry's age counts; a [store.Birth]
 	Tags   command.Tags   `msgpack:"tags"`
 
 	entry *store.Entry

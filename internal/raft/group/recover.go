@@ -44,7 +44,7 @@ func (g *Group) StartRecovered(id *Identity, pool *rpc.Pool, last protocol.LogPo
 }
 
 // WriteSnapshot writes the group's state to an empty directory, as the initial snapshot of a cluster with the
-// given members. from is the last position in the old log.
+// given members. last is the last position in the old log.
 func (g *Group) WriteSnapshot(dir string, id *Identity, last protocol.LogPosition, members Servers) error {
 	return g.replicas.writeState(dir, id, last, members)
 }

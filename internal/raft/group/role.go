@@ -34,7 +34,7 @@ type role interface {
 	// nextProtocolVersion returns the protocol version of the next log entry, or 0 to keep the current one. proposed is
 	// the argument of [Versions.Propose], and changedAt the cluster time of the last change or later.
 	nextProtocolVersion(current, proposed uint8, changedAt int64) uint8
-	// isMember reports whether sender is in the configuration of the metadata group. own is the replica that asks.
+	// isMember reports whether sender is in the configuration of the metadata group. own is the calling replica.
 	isMember(own *raftNode, sender transport.NodeID) bool
 	// receive passes the operations that another node has forwarded to submit.
 	receive(req *rpc.Incoming, submit forward.Submit)
