@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"math"
 	"net"
 	"net/netip"
 	"strings"
@@ -369,7 +368,7 @@ func WithPartitionCount(n int) Option {
 // share. The option has no effect until the cluster first uses a partitioned map.
 func WithPartitionedMemoryPercent(percent float64) Option {
 	return option(func(s *config.Config) error {
-		if !(percent > 0 && percent <= 100) || math.IsNaN(percent) {
+		if !(percent > 0 && percent <= 100) { // also rejects NaN
 			return errs.Invalidf("WithPartitionedMemoryPercent(%v): must be greater than 0 and at most 100", percent)
 		}
 		s.Partitions.Percent = percent

@@ -89,7 +89,7 @@ func (vs *Views) Abort(err error) (whole bool) {
 // newView returns a view without maps. The caller holds the machine's mutex.
 func (vs *Views) newView(balancer *Balancer, maxRetained int64) *View {
 	st := vs.state
-	v := &View{views: vs, balancer: balancer, index: st.index, clock: st.clock, protocolVersion: st.protocolVersion}
+	v := &View{views: vs, balancer: balancer, clock: st.clock, protocolVersion: st.protocolVersion}
 	v.retained = retention{
 		changed:    make(map[*store.Entry]*store.Value),
 		limit:      maxRetained,
@@ -108,7 +108,6 @@ func (vs *Views) newView(balancer *Balancer, maxRetained int64) *View {
 type View struct {
 	views           *Views
 	balancer        *Balancer
-	index           uint64
 	clock           int64
 	protocolVersion uint8
 	size            int64
@@ -197,9 +196,6 @@ func (v *View) addRecord(r []byte) {
 	v.records = append(v.records, r)
 	v.size += snapshot.RecordSize(len(r))
 }
-
-// Index returns the index of the last log entry that the view includes.
-func (v *View) Index() uint64 { return v.index }
 
 // Size returns the exact number of bytes that [View.WriteTo] will write.
 func (v *View) Size() int64 { return snapshot.Size(v.size) }

@@ -23,8 +23,6 @@ type router interface {
 	open(ctx context.Context) ([]*Shard, error)
 	// current returns the shards if open would not wait, and otherwise nil.
 	current() []*Shard
-	// count returns the number of shards, or 0 if it is not known yet.
-	count() int
 	// metadataShard returns the map's shard in the metadata group. That of a partitioned map only reserves its name.
 	metadataShard() *Shard
 	// locate returns the index of the key's shard. It returns ErrNotFound if the shard cannot be derived
@@ -37,7 +35,6 @@ type singleShard [1]*Shard
 
 func (s *singleShard) open(context.Context) ([]*Shard, error)        { return s[:], nil }
 func (s *singleShard) current() []*Shard                             { return s[:] }
-func (s *singleShard) count() int                                    { return 1 }
 func (s *singleShard) metadataShard() *Shard                         { return s[0] }
 func (s *singleShard) locate(context.Context, Key, int) (int, error) { return 0, nil }
 
@@ -130,6 +127,7 @@ func (r *partitionRouter) current() []*Shard {
 	return nil
 }
 
+// count returns the number of partitions, or 0 if it is not known yet.
 func (r *partitionRouter) count() int            { return len(r.metadata.Store.node.Partitions().All()) }
 func (r *partitionRouter) metadataShard() *Shard { return r.metadata }
 

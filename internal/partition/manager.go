@@ -279,7 +279,7 @@ func (p *Partitions) watchTable(ctx context.Context, m *membership.Member) {
 		case <-p.budgetChanged:
 		case <-p.replicaFailed:
 			for _, q := range p.All() {
-				wg.Go(func() { q.checkFailure(m) })
+				wg.Go(q.checkFailure)
 			}
 		}
 	}

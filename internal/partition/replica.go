@@ -102,7 +102,7 @@ func (p *Partition) takeLocalState(m *membership.Member, next *row) localState {
 }
 
 // checkFailure drops this node's replica if it failed.
-func (p *Partition) checkFailure(m *membership.Member) {
+func (p *Partition) checkFailure() {
 	p.lock()
 	defer p.unlock()
 	r := p.currentRow.Load()

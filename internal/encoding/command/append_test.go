@@ -172,7 +172,7 @@ func describe(d *Decisions) (lines []string) {
 		for key, version, ok := list.Next(); ok; key, version, ok = list.Next() {
 			lines = append(lines, fmt.Sprintf("%q %q %d", name, key, version))
 		}
-		if err := list.Err(); err != nil {
+		if err := list.c.Err; err != nil {
 			lines = append(lines, err.Error())
 		}
 	}); err != nil {

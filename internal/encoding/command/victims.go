@@ -81,8 +81,7 @@ type VictimList struct {
 	lastVersion uint64 // the version of the last victim
 }
 
-// Next returns the next victim. ok is false after the last victim and after an error. Err returns
-// the error.
+// Next returns the next victim. ok is false after the last victim, and if the rest of the list is malformed.
 func (l *VictimList) Next() (key []byte, version uint64, ok bool) {
 	if len(l.c.Rest) == 0 || l.c.Err != nil {
 		return nil, 0, false
@@ -91,6 +90,3 @@ func (l *VictimList) Next() (key []byte, version uint64, ok bool) {
 	l.lastVersion += uint64(l.c.Varint("victim version"))
 	return key, l.lastVersion, l.c.Err == nil
 }
-
-// Err returns the first decoding error, or nil.
-func (l *VictimList) Err() error { return l.c.Err }

@@ -176,8 +176,8 @@ func (c *integrityCheck) readPage(id uint64) (pageHeader, []byte) {
 	return header, c.read(offset, size*(1+int64(header.Overflow)))
 }
 
-// readFreelist marks the free pages as referenced, and returns their numbers in ascending order.
-func (c *integrityCheck) readFreelist() (free []uint64) {
+// readFreelist marks the free pages as referenced.
+func (c *integrityCheck) readFreelist() {
 	header, p := c.readPage(c.meta.Freelist)
 	count := uint64(header.Count)
 	ids := p[headerSize:]
@@ -186,10 +186,8 @@ func (c *integrityCheck) readFreelist() (free []uint64) {
 		ids = ids[8:]
 	}
 	for i := range count {
-		free = append(free, decode[uint64](ids[8*i:]))
-		c.markUsed(free[i])
+		c.markUsed(decode[uint64](ids[8*i:]))
 	}
-	return free
 }
 
 // checkTree checks the subtree rooted at page id. firstKey is the key under which the parent refers to that

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"time"
 
@@ -253,10 +252,10 @@ func (t *Transport) respond(q *rpc.Incoming, r raft.RPCResponse, mayBlock bool) 
 }
 
 // callLocal passes a message to this node's own Raft and waits for the response.
-func (t *Transport) callLocal(ctx context.Context, message any, content io.Reader) (raft.RPCResponse, error) {
+func (t *Transport) callLocal(ctx context.Context, message any) (raft.RPCResponse, error) {
 	respCh := make(chan raft.RPCResponse, 1)
 	select {
-	case t.rpcs <- raft.RPC{Command: message, Reader: content, RespChan: respCh}:
+	case t.rpcs <- raft.RPC{Command: message, RespChan: respCh}:
 	case <-ctx.Done():
 		return raft.RPCResponse{}, ctx.Err()
 	case <-t.ctx.Done():
@@ -293,7 +292,7 @@ func (t *Transport) awaitLogSpace(q *raft.AppendEntriesRequest, mayBlock bool) (
 	commitOnly := *q
 	commitOnly.Entries = nil
 	commitOnly.LeaderCommitIndex = min(q.LeaderCommitIndex, q.PrevLogEntry)
-	if _, err := t.callLocal(t.ctx, &commitOnly, nil); err != nil {
+	if _, err := t.callLocal(t.ctx, &commitOnly); err != nil {
 		return false, err
 	}
 	for start := time.Now(); !t.cfg.HasLogSpace(size) && time.Since(start) < maxSpaceWait && t.ctx.Err() == nil; {

@@ -454,7 +454,7 @@ func (t *Transport) StepDown(ctx context.Context) error {
 		}
 		return net.ErrClosed
 	}
-	response, err := t.callLocal(ctx, request, nil)
+	response, err := t.callLocal(ctx, request)
 	return errors.Join(err, response.Error)
 }
 
@@ -465,7 +465,7 @@ func (t *Transport) Campaign(ctx context.Context) error {
 		ProtocolVersion: ProtocolVersion,
 		ID:              self,
 		Addr:            self,
-	}}, nil)
+	}})
 	if err = errors.Join(err, response.Error); err != nil {
 		return fmt.Errorf("starting election: %w", err)
 	}

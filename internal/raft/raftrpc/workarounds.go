@@ -83,7 +83,7 @@ func BypassVoterCheck(message any, servers func() []raft.Server) {
 //
 // Affects raft 1.7.1 to 1.8.0.
 func (t *Transport) announceLeader(q *raft.InstallSnapshotRequest) error {
-	_, err := t.callLocal(t.ctx, &raft.AppendEntriesRequest{RPCHeader: q.RPCHeader, Term: q.Term}, nil)
+	_, err := t.callLocal(t.ctx, &raft.AppendEntriesRequest{RPCHeader: q.RPCHeader, Term: q.Term})
 	return err
 }
 
