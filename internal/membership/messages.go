@@ -241,7 +241,7 @@ type ReadIndexResponse struct {
 	group.ReadIndex
 }
 
-// TimestampRequest asks the leader of a group to append a log entry that carries the current cluster time.
+// TimestampRequest makes the leader of a group append a log entry that carries the current cluster time.
 type TimestampRequest struct {
 	Header
 	Group uint16 `msgpack:"group"`

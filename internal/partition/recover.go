@@ -80,7 +80,7 @@ type processRef struct {
 	survivors []transport.NodeID // the members that move to the next cluster; empty if unknown
 }
 
-// isPreviousCluster reports whether h belongs to a cluster that the node has left. h may be nil.
+// isPreviousCluster reports whether r belongs to a cluster that the node has left. r may be nil.
 func (r *processRef) isPreviousCluster(m *membership.Member) bool {
 	return r != nil && r.cluster != m.Metadata().Cluster()
 }
