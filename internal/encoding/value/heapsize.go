@@ -269,7 +269,8 @@ func (w *heapWalk) follow(r reference, custom bool) {
 }
 
 func (w *heapWalk) scanPairs(m reference, custom bool) {
-	key, elem := m.plan.key, m.plan.elem
+	key := m.plan.key
+	elem := m.plan.elem
 	if key.memory.flat && elem.memory.flat {
 		return
 	}

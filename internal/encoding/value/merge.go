@@ -111,9 +111,11 @@ func isMap(code byte) bool {
 
 // appendContainer appends the shortest header of a map with n pairs, or of an array with n elements.
 func appendContainer(b []byte, isMap bool, n int) []byte {
-	fixed, wide := msgpcode.FixedArrayLow, msgpcode.Array16
+	fixed := msgpcode.FixedArrayLow
+	wide := msgpcode.Array16
 	if isMap {
-		fixed, wide = msgpcode.FixedMapLow, msgpcode.Map16
+		fixed = msgpcode.FixedMapLow
+		wide = msgpcode.Map16
 	}
 	switch {
 	case n < 1<<4:

@@ -116,7 +116,8 @@ func Divergences(rows []Row) (all []Divergence) {
 	}
 	sums := slices.Collect(maps.Keys(sides))
 	sort.Slice(sums, func(i, j int) bool {
-		a, b := sides[sums[i]], sides[sums[j]]
+		a := sides[sums[i]]
+		b := sides[sums[j]]
 		return cmp.Or(cmp.Compare(sums[i].Group, sums[j].Group), len(a)-len(b), slices.Compare(a, b)) < 0
 	})
 	for _, c := range sums {

@@ -194,7 +194,8 @@ func markBadLinks(responsive []*member, threshold time.Duration) {
 		}
 	}
 	for _, ends := range links {
-		other, slow := ends[0], ends[1]
+		other := ends[0]
+		slow := ends[1]
 		if cmp.Or(len(other.badLinks)-len(slow.badLinks), other.lastMarkedSlow.Compare(slow.lastMarkedSlow)) > 0 {
 			other, slow = slow, other
 		}

@@ -209,7 +209,8 @@ func (m *Machine) recover(r Recover, members []Peer) {
 // handleConsent consents to a peer's recovery, unless the cluster has a leader or this node has more to offer. A
 // consenting node drops its data once the new cluster exists, and takes part in it as its next incarnation.
 func (m *Machine) handleConsent(q ConsentRequest) Reply {
-	ours, theirs := m.local.LastLog, q.From.LastLog
+	ours := m.local.LastLog
+	theirs := q.From.LastLog
 	logCounts := m.isVoter() || q.Mode != RecoverClean || m.local.hasChangeAfter(theirs)
 	// Even without the state, a voter's log may prove that the sender lacks an acknowledged write.
 	guardsWrites := m.isVoter() && q.Mode != RecoverManual && !m.cfg.UncleanRecovery

@@ -87,9 +87,10 @@ func newestMeta(f io.ReaderAt) (meta, error) {
 	if err != nil {
 		return meta{}, err
 	}
-	newer, older := even, odd
+	newer := even
+	older := odd
 	if odd.Tx > even.Tx {
-		newer, older = odd, even
+		newer, older = older, newer
 	}
 	if even.Tx%2 != 0 || newer.Tx != older.Tx+1 {
 		return meta{}, corruptf("meta page transactions %d and %d are not consecutive", even.Tx, odd.Tx)
