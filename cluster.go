@@ -74,9 +74,9 @@ func (c *Cluster) Partitions() []monitor.Partition {
 // that leaves the declared value unchanged. [Cluster.Maps] reports which options are overridden.
 //
 // Configure returns [ErrNotFound] if there is no such map. It returns [ErrInvalid] for a
-// [Consistency], [MaxStaleness], [MaxIdle], [RefreshAfter], [TTLFunc], [TagsFunc], [SchemaVersion]
-// or [WaitForAll], which each process passes to [OpenMap]. After other errors, the change may have been
-// applied in whole or in part; call Configure again.
+// [Consistency], [MaxStaleness], [MaxIdle], [RefreshAfter], [TTLFunc], [TagsFunc], [SchemaVersion], [Codec],
+// [CopyOnRead] or [WaitForAll], which each process passes to [OpenMap]. After other errors, the change may
+// have been applied in whole or in part; call Configure again.
 func (c *Cluster) Configure(ctx context.Context, name string, opts ...MapOption) error {
 	return c.cache.manager.Configure(guard.Context(ctx), name, mapOptions(opts), len(opts) == 0)
 }
