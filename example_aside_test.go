@@ -59,7 +59,7 @@ func ExampleAside_Get() {
 
 	names := imdgo.NewAside(m)
 	fmt.Println(names.Get(1))
-	_, found := names.Get(2) // a miss, which a Fill should answer
+	_, found := names.Get(2) // a miss, which a Fill should match
 	fmt.Println(found)
 	// Output:
 	// Ada true

@@ -471,7 +471,7 @@ func withToken(token string) *http.Request {
 	return r
 }
 
-// faultyContext panics when it is asked for a value that the server has not set.
+// faultyContext panics on a lookup of a value that the server has not set.
 type faultyContext struct{ context.Context }
 
 func (faultyContext) Value(key any) any {

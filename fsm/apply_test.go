@@ -74,10 +74,10 @@ func TestMalformedEntryIsAnError(t *testing.T) {
 
 // A caller receives the result of its write while the log entry is still being applied, and calls Index.
 func TestIndexIncludesDeliveredWrites(t *testing.T) {
-	asked := make(chan uint64, 1)
+	indexes := make(chan uint64, 1)
 	var m *Machine
 	m = New(func(uint64, uint64, []command.Result, int64) {
-		go func() { asked <- m.Index() }()
+		go func() { indexes <- m.Index() }()
 		for range 1000 {
 			runtime.Gosched() // if Index did not wait, it would now return before the log entry is applied
 		}
@@ -87,7 +87,7 @@ func TestIndexIncludesDeliveredWrites(t *testing.T) {
 		if err := m.Apply(index, entryOf(1, 0, nil, batch)); err != nil {
 			t.Fatal(err)
 		}
-		if got := <-asked; got != index {
+		if got := <-indexes; got != index {
 			t.Errorf("after a write in log entry %d, Index returned %d", index, got)
 		}
 	}

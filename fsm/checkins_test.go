@@ -177,7 +177,7 @@ func TestLostInvalidationIsDoubtedWithinTheBound(t *testing.T) {
 	}
 }
 
-// Merging the new gaps into an old one would make all entries due at once.
+// Merging the new gaps into an old one would make all entries due together.
 func TestManySimultaneousGapsStartNoEarlier(t *testing.T) {
 	r := newReplica(t)
 	r.do(second, reportLoss(process("old", 0)))

@@ -153,7 +153,7 @@ func TestNestedCallDoesNotWaitForStoreUntilOuterDeadline(t *testing.T) {
 	})
 }
 
-// The function that has made the nested call keeps running, but for nobody.
+// The function that has made the nested call keeps running, but without a caller.
 func TestNestedLoadIsReplacedOnceOuterCallerHasLeft(t *testing.T) {
 	runBothKinds(t, func(f *fixture) {
 		f.get("price")

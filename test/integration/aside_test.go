@@ -139,7 +139,7 @@ var fillSpecs = []asideSpec{
 		a.Fill("k", "old")
 		wantResults(t, a.stored("k"), missing)
 	}},
-	{"a miss counts for its whole lifetime, whichever was answered", nil,
+	{"a miss counts for its whole lifetime, whichever was matched", nil,
 		func(t *testing.T, _ *imdgotest.Cluster, a, b view) {
 			a.Get("k")
 			time.Sleep(missLifetime / 2)
@@ -169,7 +169,7 @@ var fillSpecs = []asideSpec{
 		a.Fill("k", "new")
 		wantResults(t, a.stored("k"), "new")
 	}},
-	{"an unanswered miss costs one query after a change", nil, func(t *testing.T, _ *imdgotest.Cluster, a, b view) {
+	{"an unmatched miss costs one query after a change", nil, func(t *testing.T, _ *imdgotest.Cluster, a, b view) {
 		a.Get("k")
 		ok(t, b.m.Invalidate(ctx, "k"))
 		a.read("k", "new")

@@ -230,7 +230,7 @@ func TestManyTagsDoNotOverflowInAHealthyCluster(t *testing.T) {
 }
 
 // No session carries one of the tags, so none may be lost to an overflow.
-func TestPendingProductTagsLogNobodyOut(t *testing.T) {
+func TestPendingProductTagsRemoveNoSessions(t *testing.T) {
 	testtier.Standard(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

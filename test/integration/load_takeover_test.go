@@ -190,7 +190,7 @@ func TestSlowSourceCausesNoStampede(t *testing.T) {
 	}
 }
 
-func TestKeyThatNobodyIsLoadingGoesToAWaiter(t *testing.T) {
+func TestKeyWithoutALoadGoesToAWaiter(t *testing.T) {
 	t.Parallel()
 	// Another node is loading the root, so the function of the batch receives only the child, and looks the root up.
 	runOnAllNodes(t, "that the batch itself has nested", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {

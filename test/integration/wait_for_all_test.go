@@ -144,7 +144,7 @@ func TestNoNodeServesAnInvalidatedValue(t *testing.T) {
 
 func TestPartitionReplicaJoinsNoInvalidatedLoad(t *testing.T) {
 	t.Parallel()
-	runFar(t, "without time to ask the leader", 3, func(t *testing.T, c *farCluster) {
+	runFar(t, "without time to reach the leader", 3, func(t *testing.T, c *farCluster) {
 		c.Delay(c.leader, c.reader, 0)
 		on := func(node string) mapOf[int] { return openPartitioned[int](t, c.Node(node).Cache, "p") }
 		ok(t, on(c.writer).Set(ctx, "first", 0))

@@ -77,9 +77,9 @@ func (h *Host) run(procs int, duration time.Duration) (sum tally, err error) {
 		keys := drawKeys(batch, h.next)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		begin := time.Now()
-		calls, failed := h.callAll(keys, procs, begin.Add(duration))
-		sum.elapsed += time.Since(begin)
+		start := time.Now()
+		calls, failed := h.callAll(keys, procs, start.Add(duration))
+		sum.elapsed += time.Since(start)
 		runtime.ReadMemStats(&after)
 		if failed > 0 {
 			return sum, fmt.Errorf("%d of %d calls missed or failed", failed, calls)

@@ -11,7 +11,7 @@ import (
 
 const (
 	// slowRequest is the duration of a request that runs into an instance that does not respond for a second. It is a
-	// little shorter, because the request may start after that second has begun.
+	// little shorter, because the request may start in the middle of that second.
 	slowRequest = 900 * time.Millisecond
 	// stalenessBound is how long an old value may be served if the cluster is not healthy.
 	stalenessBound = time.Minute

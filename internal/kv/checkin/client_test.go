@@ -68,10 +68,10 @@ func TestCheckOut(t *testing.T) {
 		takes    time.Duration
 		checkIns int
 	}{
-		"healthy":   {func(*fakeNode, context.CancelFunc) {}, 0, 0},
-		"an outage": {func(n *fakeNode, _ context.CancelFunc) { n.outage = 1 }, 0, 1},
-		"no answer": {func(n *fakeNode, _ context.CancelFunc) { n.delay = time.Hour }, checkOutTimeout, 1},
-		"canceled":  {func(_ *fakeNode, cancel context.CancelFunc) { cancel() }, 0, 1},
+		"healthy":     {func(*fakeNode, context.CancelFunc) {}, 0, 0},
+		"an outage":   {func(n *fakeNode, _ context.CancelFunc) { n.outage = 1 }, 0, 1},
+		"no response": {func(n *fakeNode, _ context.CancelFunc) { n.delay = time.Hour }, checkOutTimeout, 1},
+		"canceled":    {func(_ *fakeNode, cancel context.CancelFunc) { cancel() }, 0, 1},
 	} {
 		run(t, func(t *testing.T, n *fakeNode, c *Client) {
 			ctx, cancel := context.WithCancel(t.Context())

@@ -79,7 +79,7 @@ func TestWritesOfAllHandlesRequireOptionsOnceOneDeclaresThem(t *testing.T) {
 		a := c.join("a")
 		plain := a.Open(replicated, nil, 1)
 		if plain.WithOptions(command.Target{}).Declared {
-			t.Error("a write requires options that nobody has declared")
+			t.Error("a write requires options that no handle has declared")
 		}
 		a.Open(replicated, options(ttl(1)))
 		if !plain.WithOptions(command.Target{}).Declared {

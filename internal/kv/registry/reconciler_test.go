@@ -124,7 +124,7 @@ func TestRestartedProcessRetiresItsPredecessorAfterADelay(t *testing.T) {
 	})
 }
 
-func TestOnlyTheLeaderRetiresDepartedMembersAndAllAtOnce(t *testing.T) {
+func TestOnlyTheLeaderRetiresDepartedMembersAndInOneOperation(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		c.leader = "nobody"
 		for i, member := range []string{"a", "b", "c"} {

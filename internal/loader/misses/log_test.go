@@ -17,9 +17,9 @@ type hotKey struct {
 	log Log[int]
 	rng *rand.Rand
 
-	isVolatile     bool // no two queries return the same bytes
-	maxQueryTime   time.Duration
-	unansweredRate float64
+	isVolatile    bool // no two queries return the same bytes
+	maxQueryTime  time.Duration
+	unmatchedRate float64
 
 	now           time.Duration
 	row, position int
@@ -68,7 +68,7 @@ func (k *hotKey) miss() {
 	if k.isVolatile {
 		q.checksum = k.rng.Uint64()
 	}
-	if k.rng.Float64() >= k.unansweredRate {
+	if k.rng.Float64() >= k.unmatchedRate {
 		k.running = append(k.running, q)
 	}
 }
@@ -92,11 +92,11 @@ func (k *hotKey) fill(q query) {
 func TestHotKeyIsNeverStaleAndIsCachedAgain(t *testing.T) {
 	for _, isVolatile := range []bool{false, true} {
 		for _, maxQueryTime := range []time.Duration{50 * time.Millisecond, time.Second, 3 * time.Second} {
-			for _, unansweredRate := range []float64{0, 0.1} {
+			for _, unmatchedRate := range []float64{0, 0.1} {
 				k := newHotKey(t)
 				k.isVolatile = isVolatile
 				k.maxQueryTime = maxQueryTime
-				k.unansweredRate = unansweredRate
+				k.unmatchedRate = unmatchedRate
 				for range 10 {
 					for range k.rng.IntN(30) {
 						k.change()
@@ -107,8 +107,8 @@ func TestHotKeyIsNeverStaleAndIsCachedAgain(t *testing.T) {
 					before := k.queries
 					k.run(time.Duration(k.rng.Int64N(int64(testLifetime))))
 					if !k.isCached || k.queries > before {
-						t.Errorf("volatile: %v, queries of up to %v, %v unanswered: at %v, the key is not cached again",
-							isVolatile, maxQueryTime, unansweredRate, k.now)
+						t.Errorf("volatile: %v, queries of up to %v, %v unmatched: at %v, the key is not cached again",
+							isVolatile, maxQueryTime, unmatchedRate, k.now)
 					}
 				}
 			}
@@ -116,10 +116,10 @@ func TestHotKeyIsNeverStaleAndIsCachedAgain(t *testing.T) {
 	}
 }
 
-func TestUnansweredMissesDoNotAddUp(t *testing.T) {
+func TestUnmatchedMissesDoNotAddUp(t *testing.T) {
 	k := newHotKey(t)
 	k.maxQueryTime = time.Millisecond
-	k.unansweredRate = 0.01
+	k.unmatchedRate = 0.01
 	const changes = 2000
 	for range changes {
 		k.change()

@@ -28,7 +28,7 @@ const (
 type scenario uint8
 
 const (
-	unanswered     scenario = 1 << iota // a reader never fills
+	unmatched      scenario = 1 << iota // a reader never fills
 	late                                // a reader fills after the lifetime of its miss
 	discarded                           // a node runs out of memory, and discards its log
 	discardedAgain                      // that happens a second time
@@ -59,16 +59,16 @@ func TestModel(t *testing.T) {
 		bound
 		want verdict
 	}{
-		{"timely fills", unanswered | inDoubt | reverts, twoNodes, neverStale},
-		{"timely fills beside misses that expire", unanswered | inDoubt, timed, neverStale},
+		{"timely fills", unmatched | inDoubt | reverts, twoNodes, neverStale},
+		{"timely fills beside misses that expire", unmatched | inDoubt, timed, neverStale},
 
 		{"a late fill", late, timed, brieflyStale},
 		{"a discarded miss", discarded | inDoubt, twoNodes, brieflyStale},
 		{"a write-through", writesThrough | reverts, twoNodes, brieflyStale},
 
-		{"a late fill beside an unanswered miss", late | unanswered, timed, endsStale},
-		{"a discarded miss beside an unanswered one", discarded | unanswered, twoNodes, endsStale},
-		{"a write-through beside an unanswered miss", writesThrough | unanswered, twoNodes, endsStale},
+		{"a late fill beside an unmatched miss", late | unmatched, timed, endsStale},
+		{"a discarded miss beside an unmatched one", discarded | unmatched, twoNodes, endsStale},
+		{"a write-through beside an unmatched miss", writesThrough | unmatched, twoNodes, endsStale},
 		{"a write-through beside a discarded miss", writesThrough | discarded, twoNodes, endsStale},
 		{"misses that are discarded twice", discarded | discardedAgain | inDoubt, twoNodes, endsStale},
 		{"write-throughs that revert a row during a reload", writesThrough | reverts | inDoubt, twoNodes, endsStale},
@@ -98,9 +98,9 @@ const (
 func TestModelNeedsEveryRule(t *testing.T) {
 	testtier.Standard(t)
 	for _, m := range []model{
-		{mutation: newestPosition, scenario: unanswered, bound: twoNodes},
-		{mutation: expiryCloses, scenario: unanswered, bound: timed},
-		{mutation: repeatSuffices, scenario: unanswered, bound: twoNodes},
+		{mutation: newestPosition, scenario: unmatched, bound: twoNodes},
+		{mutation: expiryCloses, scenario: unmatched, bound: timed},
+		{mutation: repeatSuffices, scenario: unmatched, bound: twoNodes},
 		{mutation: noInvalidation, scenario: discarded, bound: twoNodes},
 		{mutation: replicaSuffices, scenario: writesThrough | reverts, bound: twoNodes},
 		{mutation: noConflict, scenario: writesThrough, bound: twoNodes},
@@ -382,7 +382,7 @@ func (m *model) advance(s *state, i uint8) {
 		for v := c.value; v <= s.database; v++ {
 			m.fill(s, i, v)
 		}
-		if m.has(unanswered) {
+		if m.has(unmatched) {
 			m.add(finish(), "reader $0 gives up", i, 0)
 		}
 	case writeThrough:

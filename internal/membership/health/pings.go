@@ -54,7 +54,7 @@ func provesExit(err error) bool {
 type pinger struct {
 	metrics.Stopwatch
 	inFlight     atomic.Bool               // a ping is in flight
-	pendingSince atomic.Pointer[time.Time] // when the oldest unanswered ping was sent, or nil
+	pendingSince atomic.Pointer[time.Time] // when the oldest pending ping was sent, or nil
 }
 
 // start records that a ping is being sent.

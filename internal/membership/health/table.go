@@ -35,7 +35,7 @@ type Row struct {
 
 	// The remaining fields are set only on the leader.
 	Report *Report // the latest report, or nil
-	Fresh  bool    // Report answers the latest call of [Tracker.Poll]
+	Fresh  bool    // Report follows the latest call of [Tracker.Poll]
 }
 
 // ID returns the member's node ID.

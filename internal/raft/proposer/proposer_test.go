@@ -192,7 +192,7 @@ func TestLimitIsProposedUntilApplied(t *testing.T) {
 }
 
 func TestCommitNoticeIsDelayedOnlyAfterManyOperations(t *testing.T) {
-	for ops, wantAtOnce := range map[int]int32{manyOps - 1: 1, manyOps: 0} {
+	for ops, wantImmediate := range map[int]int32{manyOps - 1: 1, manyOps: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			n := &fakeNode{apply: func([]byte) error { return nil }}
 			p := n.newProposer(new(backlog))
@@ -202,12 +202,12 @@ func TestCommitNoticeIsDelayedOnlyAfterManyOperations(t *testing.T) {
 			p.Submit(command.Batch{First: 1, Count: ops, Ops: bytes.Repeat(command.AppendNoOp(nil), ops)},
 				func(reason command.Rejection) { t.Errorf("unexpected rejection: %v", reason) })
 			synctest.Wait()
-			atOnce := n.notices.Load()
+			immediate := n.notices.Load()
 			time.Sleep(busyNoticeDelay)
 			synctest.Wait()
-			if total := n.notices.Load(); atOnce != wantAtOnce || total != 1 {
-				t.Errorf("%d operations: got %d notices at once and %d in total, want %d and 1",
-					ops, atOnce, total, wantAtOnce)
+			if total := n.notices.Load(); immediate != wantImmediate || total != 1 {
+				t.Errorf("%d operations: got %d immediate notices and %d in total, want %d and 1",
+					ops, immediate, total, wantImmediate)
 			}
 		})
 	}
