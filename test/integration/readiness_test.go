@@ -208,7 +208,8 @@ func TestRecoveringNodeIsNotReadable(t *testing.T) {
 				probe <- c.Node("n1").Cache.Readable()
 			}
 		})
-		n1 := c.Start("n1", pauseInRecovery(c, "n1"), imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))).Cache
+		logger := slog.New(slog.NewTextHandler(log, nil))
+		n1 := c.Start("n1", pauseInRecovery(t, c, "n1"), imdgo.WithLogger(logger)).Cache
 		c.Start("n2")
 		c.Start("n3")
 		c.WaitReady()

@@ -310,16 +310,27 @@ func TestSplitBrainAfterRecoverDoesNotMerge(t *testing.T) {
 }
 
 // pauseInRecovery makes a node pause between the two incarnations of a recovery, so that its logger receives the
-// event cluster_recovered at that point.
-func pauseInRecovery(c *imdgotest.Cluster, node string) imdgo.Option {
-	return imdgo.WithClock(&recoveryClock{c.Clock().Node(node)})
+// event cluster_recovered at that point. It finds that point by the name of a function, and fails the test if it has
+// not: the failpoint there needs a build tag.
+func pauseInRecovery(t *testing.T, c *imdgotest.Cluster, node string) imdgo.Option {
+	clock := &recoveryClock{Clock: c.Clock().Node(node)}
+	t.Cleanup(func() {
+		if !clock.hasPaused.Load() {
+			t.Errorf("%s has not read its clock in recoverCluster", node)
+		}
+	})
+	return imdgo.WithClock(clock)
 }
 
-type recoveryClock struct{ imdgo.Clock }
+type recoveryClock struct {
+	imdgo.Clock
+	hasPaused atomic.Bool
+}
 
 func (c *recoveryClock) Now() time.Time {
 	pc, _, _, _ := runtime.Caller(1)
 	if strings.HasSuffix(runtime.FuncForPC(pc).Name(), ".recoverCluster") {
+		c.hasPaused.Store(true)
 		time.Sleep(time.Microsecond)
 	}
 	return c.Clock.Now()
@@ -358,7 +369,7 @@ func TestSplitBrainAfterAutomaticRecoveryMerges(t *testing.T) {
 				isolated <- struct{}{}
 			}
 		})
-		c.Start("n1", pauseInRecovery(c, "n1"), imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+		c.Start("n1", pauseInRecovery(t, c, "n1"), imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
 		for _, name := range []string{"n2", "n3", "n4"} {
 			c.WaitReady()
 			c.Start(name)
