@@ -34,6 +34,9 @@ func TestPanicsStayInside(t *testing.T) {
 func findUnguarded(f *ast.File) (found []finding) {
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {
+		case *ast.FuncDecl:
+			takesLockForCaller := n.Recv != nil && (n.Name.Name == "Lock" || n.Name.Name == "RLock")
+			return !takesLockForCaller
 		case *ast.GoStmt:
 			found = append(found, finding{n.Pos(), "starts a goroutine: use panics.Group"})
 		case *ast.DeferStmt:

@@ -64,8 +64,8 @@ func (q *Queue) HidesTags(g Group, tags command.Tags) bool {
 
 // anyPart calls match for the parts that can affect g, until it returns true, and reports whether it did.
 func (q *Queue) anyPart(g Group, match func(*batch, *part) bool) bool {
-	q.mu.RLock()
-	defer q.mu.RUnlock()
+	lock := q.mu.RLock()
+	defer lock.Unlock()
 	for _, c := range q.cursorsFor(g) {
 		for _, b := range q.batches {
 			if p := b.parts[c.slot()]; p != nil && match(b, p) {

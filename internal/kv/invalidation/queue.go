@@ -55,7 +55,7 @@ type Queue struct {
 	dropped       atomic.Uint64               // see Dropped; written with mu held
 	drained       wait.Signal                 // broadcast when no batch is left
 
-	mu           sync.RWMutex // guards the fields below, the batches, the cursors, and the errors of tickets
+	mu           rwMutex // guards the fields below, the batches, the cursors, and the errors of tickets
 	batches      []*batch
 	cursors      []*cursor            // by slot
 	sequence     uint64               // the number of the last call
@@ -208,8 +208,8 @@ func (q *Queue) compact(i int) {
 // oldest. A tag counts once for all groups, and so does a whole map. A repeat counts again only if its batch does not
 // follow that of the original.
 func (q *Queue) Pending() (n int, age time.Duration) {
-	q.mu.RLock()
-	defer q.mu.RUnlock()
+	lock := q.mu.RLock()
+	defer lock.Unlock()
 	var previousTags []uint64
 	previous := make([]*part, len(q.cursors))
 	wholeMaps := make(map[Map]bool)

@@ -24,8 +24,8 @@ type Ticket struct {
 
 // Ticket returns a ticket for all removals that are pending in a group. The caller need not await it.
 func (q *Queue) Ticket(g Group) *Ticket {
-	q.mu.RLock()
-	defer q.mu.RUnlock()
+	lock := q.mu.RLock()
+	defer lock.Unlock()
 	return &Ticket{queue: q, sequence: q.sequence, cursors: q.cursorsFor(g), partitions: q.partitions(),
 		followsPartitions: !g.IsMetadata()}
 }
@@ -47,8 +47,8 @@ func (t *Ticket) Await(ctx context.Context) (applied bool, err error) {
 // isSettled reports whether it is pointless to wait for c any longer.
 func (t *Ticket) isSettled(c *cursor) bool {
 	q := t.queue
-	q.mu.RLock()
-	defer q.mu.RUnlock()
+	lock := q.mu.RLock()
+	defer lock.Unlock()
 	return t.err != nil || c.stopped || c.retired || q.hasApplied(c, t.sequence)
 }
 
