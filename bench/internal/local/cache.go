@@ -43,10 +43,8 @@ type loadingCache[V any] interface {
 
 // Kind describes a cache implementation.
 type Kind struct {
-	Name        string
-	Module      string // Go module whose version is reported; empty for the standard library
-	TTL         bool   // whether its entries expire
-	Description string
+	Name   string
+	Module string // Go module whose version is reported; empty for the standard library
 	// Sessions creates a cache of decoded structs, and Bytes a cache of byte slices. Bytes may be nil.
 	Sessions func(capacity int) (Cache[Session], error)
 	Bytes    func(capacity int) (Cache[[]byte], error)
@@ -54,24 +52,18 @@ type Kind struct {
 
 // Kinds lists all caches, imdgo first.
 var Kinds = []Kind{
-	{"imdgo", "github.com/inelpandzic/imdgo", true, "one node", newImdgo[Session], newImdgo[[]byte]},
-	{"otter", "github.com/maypok86/otter/v2", true, "maximum size, expire after write", newOtter[Session],
-		newOtter[[]byte]},
-	{"otter coarse", "github.com/maypok86/otter/v2", true, "as otter, with its CoarseClock of 10 ms",
-		newOtterCoarse[Session], newOtterCoarse[[]byte]},
-	{"ristretto", "github.com/dgraph-io/ristretto/v2", true, "cost 1 and ten counters per entry",
-		newRistretto[Session], newRistretto[[]byte]},
-	{"theine", "github.com/Yiling-J/theine-go", true, "cost 1 per entry", newTheine[Session], newTheine[[]byte]},
-	{"golang-lru", "github.com/hashicorp/golang-lru/v2", false, "no TTL", newLRU[Session], newLRU[[]byte]},
-	{"golang-lru expirable", "github.com/hashicorp/golang-lru/v2", true, "", newExpirable[Session],
-		newExpirable[[]byte]},
-	{"go-cache", "github.com/patrickmn/go-cache", true, "", newGoCache[Session], newGoCache[[]byte]},
-	{"ttlcache", "github.com/jellydator/ttlcache/v3", true, "no touch on hit", newTTLCache[Session],
-		newTTLCache[[]byte]},
-	{"sync.Map", "", false, "no TTL, no eviction", newSyncMap[Session], newSyncMap[[]byte]},
-	{"concurrent-map", "github.com/orcaman/concurrent-map/v2", false, "no TTL, no eviction", newConcurrentMap[Session],
-		newConcurrentMap[[]byte]},
-	{"rueidis", "github.com/redis/rueidis", true, "DoCache in front of a Redis, without decoding", newRueidis, nil},
+	{"imdgo", "github.com/inelpandzic/imdgo", newImdgo[Session], newImdgo[[]byte]},
+	{"otter", "github.com/maypok86/otter/v2", newOtter[Session], newOtter[[]byte]},
+	{"otter coarse", "github.com/maypok86/otter/v2", newOtterCoarse[Session], newOtterCoarse[[]byte]},
+	{"ristretto", "github.com/dgraph-io/ristretto/v2", newRistretto[Session], newRistretto[[]byte]},
+	{"theine", "github.com/Yiling-J/theine-go", newTheine[Session], newTheine[[]byte]},
+	{"golang-lru", "github.com/hashicorp/golang-lru/v2", newLRU[Session], newLRU[[]byte]},
+	{"golang-lru expirable", "github.com/hashicorp/golang-lru/v2", newExpirable[Session], newExpirable[[]byte]},
+	{"go-cache", "github.com/patrickmn/go-cache", newGoCache[Session], newGoCache[[]byte]},
+	{"ttlcache", "github.com/jellydator/ttlcache/v3", newTTLCache[Session], newTTLCache[[]byte]},
+	{"sync.Map", "", newSyncMap[Session], newSyncMap[[]byte]},
+	{"concurrent-map", "github.com/orcaman/concurrent-map/v2", newConcurrentMap[Session], newConcurrentMap[[]byte]},
+	{"rueidis", "github.com/redis/rueidis", newRueidis, nil},
 }
 
 // Find returns the kind with the given name.
