@@ -139,8 +139,9 @@ func (m *Manager) Configure(ctx context.Context, name string, opts kv.MapOptions
 	affectsReads := opts.Read != (node.Guarantee{}) || opts.Idle != 0 || opts.RefreshAfter != 0
 	affectsWrites := opts.TTLFunc != nil || opts.TagsFunc != nil || opts.SchemaVersion != nil || opts.WaitForAll
 	affectsValues := len(opts.Codecs) > 0 || opts.CopyOnRead
+	isPerProcess := affectsReads || affectsWrites || affectsValues
 	changesNothing := len(opts.Declare) == 0 && !reset
-	if affectsReads || affectsWrites || affectsValues || changesNothing {
+	if isPerProcess || changesNothing {
 		return errs.Wrap(op, name, errs.Invalidf("consistency options, MaxIdle, RefreshAfter, TTLFunc, TagsFunc, "+
 			"SchemaVersion, Codec, CopyOnRead and WaitForAll are per-process options and can only be set with OpenMap"))
 	}
