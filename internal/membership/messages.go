@@ -241,13 +241,10 @@ type ReadIndexResponse struct {
 	group.ReadIndex
 }
 
-// TimestampRequest makes the leader of a group append a log entry that carries the current cluster time.
+// TimestampRequest makes the leader of the metadata group append a log entry that carries the current cluster time.
 type TimestampRequest struct {
 	Header
-	Group uint16 `msgpack:"group"`
 }
-
-func (q *TimestampRequest) group() uint16 { return q.Group }
 
 // TimestampResponse is the response to a [TimestampRequest]. Its fields are set even if the request is not
 // granted.
