@@ -107,6 +107,21 @@ func TestNodeReturnsAfterAPowerFailure(t *testing.T) {
 	}
 }
 
+// With stale DNS, the name c leads to b, and the name b to x. If x took c for one of its own addresses, it would count
+// as that seed.
+func TestAliasOfAnotherNodeIsNotSelf(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		b, x := n.add(t, "b"), n.add(t, "x")
+		n.nodes = map[string]*testNode{"c": b, "b": x}
+		for range 2 { // the second call uses the recorded alias
+			_, _, err := x.RoundTrip(t.Context(), "c", false, Recipient{}, nil)
+			if errors.Is(err, ErrSelf) || !errors.Is(err, ErrUnreachable) {
+				t.Errorf("RoundTrip() = %v, want ErrUnreachable", err)
+			}
+		}
+	})
+}
+
 // Nodes find each other's addresses in DNS, and probe them repeatedly. The probes must not replace the
 // existing connection.
 func TestCallToAliasKeepsConnection(t *testing.T) {

@@ -158,9 +158,14 @@ func (p *Pool) Call(ctx context.Context, addr string, to Recipient, body Body) (
 // the node's name. Otherwise it can be any address at which the node listens.
 func (p *Pool) RoundTrip(ctx context.Context, addr string, isAdvertised bool, to Recipient, body Body) ([]byte, Sender,
 	error) {
-	resp, sender, err := p.peer(addr, isAdvertised).call(ctx, to, body)
+	pr := p.peer(addr, isAdvertised)
+	resp, sender, err := pr.call(ctx, to, body)
 	if errors.Is(err, errAlias) {
-		resp, sender, err = p.peer(addr, isAdvertised).call(ctx, to, body)
+		pr = p.peer(addr, isAdvertised)
+		resp, sender, err = pr.call(ctx, to, body)
+	}
+	if pr.addr != addr && errors.Is(err, ErrSelf) { // addr leads to another node, so it is no address of this one
+		err = fmt.Errorf("%w: %s leads to %s, but that name resolves to this node", ErrUnreachable, addr, pr.addr)
 	}
 	return resp, sender, err
 }
