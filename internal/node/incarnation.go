@@ -228,6 +228,7 @@ func (n *Node) newPool(id *group.Identity) *rpc.Pool {
 		Verify:             n.port.Verify,
 		OnDisconnect:       n.member.disconnected,
 		OnDuplicateAddress: n.member.observeDuplicateAddress,
+		IsMember:           n.member.isMember,
 		Dial: func(ctx context.Context, addr string, transfer bool) (net.Conn, transport.Incarnation, error) {
 			purpose := transport.PurposeRPC
 			if transfer {

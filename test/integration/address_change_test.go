@@ -70,8 +70,8 @@ func TestAllNodesRestartAtNewAddresses(t *testing.T) {
 	})
 }
 
-// A node that moves keeps its old address as its name. If a node of another deployment starts there, the two displace
-// each other's connections until it stops, unless the handshake tells the deployments apart.
+// A node that moves keeps its old address as its name. A node of another deployment that starts there must not displace
+// its connections, even if the handshake cannot tell the deployments apart.
 func TestOldAddressOfMovedNodePassesToAnotherDeployment(t *testing.T) {
 	t.Parallel()
 	for name, distinct := range map[string][]imdgo.Option{
@@ -92,11 +92,6 @@ func TestOldAddressOfMovedNodePassesToAnotherDeployment(t *testing.T) {
 				c.Start("n1", append(distinct, imdgo.WithMembers("n1", "y", "z"), imdgo.WithDataDir(t.TempDir()))...)
 				time.Sleep(5 * time.Second)
 				moved := restartAt(c, dir, "n1", "moved")
-				time.Sleep(5 * time.Second)
-				if distinct != nil {
-					wantLinearizable(t, "k", "v", moved)
-				}
-				c.Kill("n1")
 				time.Sleep(5 * time.Second)
 				wantLinearizable(t, "k", "v", moved)
 			})

@@ -87,7 +87,8 @@ type peer struct {
 	alias          bool   // addr led to a node that advertises another address; see Pool.isAlias
 	refs           int    // number of connections and dialing goroutines
 
-	lastUsed time.Time // when it was last looked up, sent to while disconnected, or released
+	lastUsed time.Time             // when it was last looked up, sent to while disconnected, or released
+	foreign  transport.Incarnation // see Pool.MarkForeign
 
 	mu            sync.Mutex              // guards the fields below, and conn's output
 	conn          *conn                   // nil while disconnected

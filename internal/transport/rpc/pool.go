@@ -53,6 +53,8 @@ type Config struct {
 	// OnDuplicateAddress, if not nil, is called when another process connects and advertises this node's
 	// address.
 	OnDuplicateAddress func()
+	// IsMember reports whether a node belongs to this node's cluster. If it is nil, none does.
+	IsMember func(transport.NodeID) bool
 	// MaxMemory bounds the total size in bytes of the requests being received or handled.
 	MaxMemory int64
 	// Fail is called after a panic, and must stop the node.
@@ -387,9 +389,10 @@ func (p *Pool) dial(pr *peer) error {
 		return fmt.Errorf("%w: %w (%s): check WithAdvertiseAddr on both nodes", ErrUnreachable,
 			ErrDuplicateAddress, addr)
 	case addr != pr.addr:
+		hasName := p.claimName(other, remote)
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if pr.pinned { // an unpinned peer's address came from an inbound hello, and is not trusted
+		if hasName && pr.pinned { // an unpinned peer's address came from an inbound hello, and is not trusted
 			found := p.peerLocked(addr, true)
 			found.pinned = true
 			found.isAdvertised = true
@@ -404,6 +407,7 @@ func (p *Pool) dial(pr *peer) error {
 	case p.isDialer(addr) && connSeq == 0:
 		return p.dial(pr)
 	case p.isDialer(addr):
+		p.setDialAddr(pr, dialAddr) // another process may have claimed the name during the dial
 		c := pr.attach(nc, Sender{addr, remote, other.origin}, connSeq)
 		if c == nil || !p.startFor(pr, func() { p.read(c) }) {
 			_ = nc.Close()
@@ -473,6 +477,9 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 	defer nc.Close()
 	_ = nc.SetDeadline(time.Now().Add(helloTimeout))
 	other, err := p.acceptHello(nc, nc)
+	if err == nil && !p.claimName(other, remote) {
+		err = errNameInUse
+	}
 	if err == nil {
 		_, err = nc.Write(p.hello(0, 0).appendTo(nil))
 	}
