@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -138,7 +139,6 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 		Start:     start,
 		Faults:    workload.NewFaultLog(start),
 		InProcess: inProcess,
-		Jumps:     p.Jumps,
 	}
 	var all []*workload.Recorder
 	for _, name := range p.Workloads {
@@ -166,6 +166,9 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 	run.Outages = injector.Outages()
 	stop()
 	r.Violation = awaitReady(c)
+	if r.Violation == nil {
+		injector.AwaitRemoval()
+	}
 	if r.Violation == nil && injector.Failure() != "" {
 		r.Violation = &workload.Violation{Text: injector.Failure()}
 	}
@@ -180,7 +183,7 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 	r.Trace = run.Trace()
 	return r, func(r *report) {
 		for i, w := range all {
-			r.Violation = w.Verify()
+			r.Violation = cmp.Or(w.Verify(), w.VerifyErrors())
 			if r.Violation != nil {
 				if i < len(p.Workloads) {
 					r.Violation.Text = p.Workloads[i] + ": " + r.Violation.Text
@@ -195,8 +198,9 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 
 // awaitReady waits until all nodes are ready.
 func awaitReady(c faults.Cluster) *workload.Violation {
+	deadline := time.Now().Add(maxRecovery)
 	for _, n := range c.Names() {
-		switch a, ok := c.Do(n, &call.Call{Kind: call.Ready, Timeout: maxRecovery}); {
+		switch a, ok := c.Do(n, &call.Call{Kind: call.Ready, Timeout: time.Until(deadline)}); {
 		case !ok:
 			return &workload.Violation{Text: n + " is not running, although no fault stopped it"}
 		case a.Outcome != call.Done:

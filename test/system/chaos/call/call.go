@@ -6,9 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/bits"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/monitor"
@@ -48,6 +51,7 @@ const (
 	Get            // Map.Get
 	Probe          // a Read that also reports Result.Member
 	Commit         // changes a row of the database to the version Value; it only reports Result.Member
+	Gaps           // counts the invalidation gaps that the process has seen, in Result.Value
 )
 
 var kindNames = []string{
@@ -80,6 +84,7 @@ var kindNames = []string{
 	Get:             "Get",
 	Probe:           "Probe",
 	Commit:          "Commit",
+	Gaps:            "Gaps",
 }
 
 func (k Kind) String() string { return kindNames[k] }
@@ -143,27 +148,30 @@ const (
 
 // Result is the response to a [Call].
 type Result struct {
-	Outcome   Outcome
-	Error     string
-	Value     int64
-	Version   uint64
-	Stored    bool // a conditional write was applied
-	Values    map[string]int64
-	Loaded    bool    // the call ran its own load function
-	Queries   []Query // queries on this node, for this map or its source, that no earlier result has reported
-	Pending   int     // the node's pending invalidations after an invalidation or Pending
-	UpdateIDs []int64 // for Update on Tallies: IDs of the latest updates that Value includes, newest first
-	Batches   []Batch // for Watch
-	Bookmark  string
-	Members   []string  // for Members: the address of each member
-	Healthy   bool      // for Members: all members are healthy, and hold all replicas of every partition
-	Node      Node      // for Inspect
-	Member    Member    // for Probe and Commit
-	Clusters  [2]string // for a map with the prefix Lasting: the node's cluster before and after the call
-	Process   int       // number of the process that served the call; starts at 1, and grows with each restart
-	Release   Release   // the release that this process runs
-	Paused    bool      // the node's process was paused during the call or just before
-	Halted    bool      // a failpoint may have blocked the call in the middle of a read
+	Outcome    Outcome
+	Error      string
+	Value      int64
+	Version    uint64
+	Stored     bool // a conditional write was applied
+	Values     map[string]int64
+	Loaded     bool     // the call ran its own load function
+	Queries    []Query  // queries on this node, for this map or its source, that no earlier result has reported
+	Lookups    []Lookup // for a load of pages: the nested calls on this node that no earlier result has reported
+	Pending    int      // the node's pending invalidations after an invalidation or Pending
+	UpdateIDs  []int64  // for Update on Tallies: IDs of the latest updates that Value includes, newest first
+	Batches    []Batch  // for Watch
+	Bookmark   string
+	Members    []string  // for Members: the address of each member
+	Healthy    bool      // for Members: all members are healthy, and hold all replicas of every partition
+	Node       Node      // for Inspect
+	Member     Member    // for Probe and Commit
+	Clusters   [2]string // for a map with the prefix Lasting: the node's cluster before and after the call
+	Process    int       // number of the process that served the call; starts at 1, and grows with each restart
+	Release    Release   // the release that this process runs
+	Unreadable bool      // for a Read that found nothing: Cache.Readable failed before or after it
+	Stopped    bool      // the harness had begun to stop the process, or had filled its disk
+	Paused     bool      // the node's process was paused during the call or just before
+	Halted     bool      // a failpoint may have blocked the call in the middle of a read
 }
 
 // Node is the status of a node.
@@ -172,8 +180,22 @@ type Node struct {
 	Used, Budget int64  // memory, in bytes
 	IsLeader     bool
 	Readable     bool
-	Lost         int    // how often a partition has restarted empty
-	Placement    string // the leaders and replicas of all partitions, as text that is only compared
+	Partitions   []Partition
+}
+
+// Partition is the status of a partition.
+type Partition struct {
+	Lost      bool   // it has restarted empty
+	Placement string // its leader and replicas, as text that is only compared
+}
+
+// PartitionOf returns the partition of a key, or the zero value if there are no partitions.
+func (n Node) PartitionOf(key string) Partition {
+	if len(n.Partitions) == 0 {
+		return Partition{}
+	}
+	i, _ := bits.Mul64(xxhash.Sum64String(key), uint64(len(n.Partitions))) // fixed by the protocol
+	return n.Partitions[i]
 }
 
 // Value is the value of all entries, except those of Update and Increment.
@@ -253,6 +275,9 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 	case Commit:
 		res.Member = c.member()
 		return nil
+	case Gaps:
+		res.Value, err = c.gaps()
+		return err
 	case Pending:
 		res.Pending = c.cache.Stats().PendingInvalidations
 		return nil
@@ -286,7 +311,12 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 		ttl = append(ttl, imdgo.TTL(req.TTL))
 	}
 	switch req.Kind {
-	case Read, Snapshot:
+	case Read:
+		wasUnreadable := c.cache.Readable() != nil
+		err = read(ctx, m, req, res)
+		res.Unreadable = errors.Is(err, imdgo.ErrNotFound) && (wasUnreadable || c.cache.Readable() != nil)
+		return err
+	case Snapshot:
 		return read(ctx, m, req, res)
 	case Probe:
 		_, err = m.GetEntry(ctx, req.Keys[0], imdgo.Linearizable)
@@ -366,22 +396,29 @@ func read(ctx context.Context, m anyMap, req *Call, res *Result) error {
 func (c *Caller) inspect() Node {
 	index, hash := c.cache.StateHash()
 	s := c.cache.Stats()
-	lost := 0
-	var placement []byte
+	var partitions []Partition
 	for _, p := range c.cache.Cluster().Partitions() {
-		lost += p.Lost
-		placement = fmt.Append(placement, p.Leader, p.Replicas)
+		partitions = append(partitions, Partition{p.Lost > 0, fmt.Sprint(p.Leader, p.Replicas)})
 	}
 	return Node{
-		Lost:      lost,
-		Index:     index,
-		Hash:      hash,
-		Used:      s.UsedBytes,
-		Budget:    s.BudgetBytes,
-		IsLeader:  s.Role == monitor.RoleLeader,
-		Readable:  c.cache.Readable() == nil,
-		Placement: string(placement),
+		Index:      index,
+		Hash:       hash,
+		Used:       s.UsedBytes,
+		Budget:     s.BudgetBytes,
+		IsLeader:   s.Role == monitor.RoleLeader,
+		Readable:   c.cache.Readable() == nil,
+		Partitions: partitions,
 	}
+}
+
+func (c *Caller) gaps() (int64, error) {
+	const name = "imdgo_invalidation_gaps_total"
+	for _, m := range c.cache.Cluster().Metrics() {
+		if m.Name == name {
+			return int64(m.Samples[0].Value), nil
+		}
+	}
+	return 0, errors.New("there is no metric " + name)
 }
 
 func (c *Caller) isHealthy() bool {

@@ -23,13 +23,22 @@ type Query struct {
 	Keys    []string
 	Version int64         // the database version when the query started
 	Delay   time.Duration // how long the query takes
+	Timeout time.Duration // for a page: the timeout of the call whose function builds it
 	Earlier int           // the earlier queries for its first key that were still running on its node, and not canceled
+}
+
+// Lookup is the result of a call that a load function makes to build pages.
+type Lookup struct {
+	Map     string
+	Version int64 // the database version when the call started
+	Values  map[string]int64
 }
 
 // database is one node's connection to the fake database.
 type database struct {
 	mu         sync.Mutex
 	unreported map[string][]Query // queries that no Result has reported yet, by map name
+	lookups    []Lookup           // those that no Result has reported yet
 	running    []runningQuery
 }
 
@@ -78,6 +87,21 @@ func (d *database) takeQueries(name string) []Query {
 	return d.unreported[name]
 }
 
+func (d *database) addLookup(l Lookup) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.lookups = append(d.lookups, l)
+}
+
+// takeLookups returns the lookups that have ended since the previous call.
+func (d *database) takeLookups() []Lookup {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	lookups := d.lookups
+	d.lookups = nil
+	return lookups
+}
+
 // load calls GetOrLoad or GetOrLoadMany, and reports the queries.
 func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) error {
 	var loaded atomic.Bool // the function may run after the call has returned
@@ -94,6 +118,7 @@ func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) err
 	res.Queries = c.database.takeQueries(req.Map)
 	if source, ok := SourceOf(req.Map); ok {
 		res.Queries = append(res.Queries, c.database.takeQueries(source)...)
+		res.Lookups = c.database.takeLookups()
 	}
 	return err
 }
@@ -133,7 +158,8 @@ func getOrLoad(ctx context.Context, m anyMap, req *Call,
 // build is the load function of req.
 func (c *Caller) build(ctx context.Context, req *Call, keys []string) (map[string]Value, error) {
 	if source, ok := SourceOf(req.Map); ok {
-		nested := &Call{Kind: req.Kind, Map: source, Keys: keys, Delay: req.Delay, RowVersion: req.RowVersion}
+		nested := &Call{Kind: req.Kind, Map: source, Keys: keys, Delay: req.Delay, RowVersion: req.RowVersion,
+			Timeout: req.Timeout}
 		return c.buildPages(ctx, req.Map, nested)
 	}
 	version := DatabaseVersion()
@@ -152,10 +178,11 @@ func (c *Caller) build(ctx context.Context, req *Call, keys []string) (map[strin
 // has the older of their versions.
 //
 // In a partitioned map, a page has the version of its own query: partitions apply invalidations independently, so
-// nothing is guaranteed about its source.
+// it may be stored with an old row. The nested call is reported as a [Lookup], so that its result is still checked.
 func (c *Caller) buildPages(ctx context.Context, name string, nested *Call) (map[string]Value, error) {
 	version := DatabaseVersion()
-	end := c.database.start(ctx, Query{Map: name, Keys: slices.Clone(nested.Keys), Version: version})
+	end := c.database.start(ctx, Query{Map: name, Keys: slices.Clone(nested.Keys), Version: version,
+		Timeout: nested.Timeout})
 	defer end()
 	source, err := open[Value, anyMap](c, nested.Map)
 	if err != nil {
@@ -164,14 +191,20 @@ func (c *Caller) buildPages(ctx context.Context, name string, nested *Call) (map
 	rows, err := getOrLoad(ctx, source, nested, func(ctx context.Context, keys []string) (map[string]Value, error) {
 		return c.build(ctx, nested, keys)
 	})
+	if err != nil {
+		return nil, err
+	}
+	lookup := Lookup{Map: nested.Map, Version: version, Values: map[string]int64{}}
 	pages := map[string]Value{}
 	for key, row := range rows {
+		lookup.Values[key] = row.N
 		pages[key] = Value{N: min(version, row.N)}
 		if IsPartitioned(name) {
 			pages[key] = Value{N: version}
 		}
 	}
-	return pages, err
+	c.database.addLookup(lookup)
+	return pages, nil
 }
 
 // getMany calls GetMany, whose signature depends on the kind of the map.

@@ -12,7 +12,7 @@ import (
 // node must apply an invalidation within maxInvalidationDelay. The workloads' own writes do not fill the links.
 
 const (
-	maxInvalidationDelay = 2 * time.Second
+	maxInvalidationDelay = time.Second
 	// overload is how many times as fast as they can be replicated the values are loaded.
 	overload       = 3
 	burstValueSize = 8 << 10
@@ -26,7 +26,7 @@ func (in *Injector) burstOfMisses() (func(), bool) {
 	if in.bursts > 0 && !in.userSelected { // once per run, to leave time for other faults
 		return nil, false
 	}
-	probes := []string{"a", "b", "c"}
+	probes := []string{"a", "b", "c", "d", "e", "f"}
 	node, ok := in.anyReady()
 	if !ok || !in.setEverywhere(node, probes) {
 		return nil, false

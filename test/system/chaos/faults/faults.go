@@ -6,6 +6,7 @@
 package faults
 
 import (
+	"errors"
 	"time"
 
 	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
@@ -50,11 +51,11 @@ type Cluster interface {
 	Bandwidth() int
 	// Reset resets the connections between two nodes.
 	Reset(a, b string)
-	// Kill terminates a node like SIGKILL, and Stop shuts it down gracefully. Leave also removes the node
-	// from the cluster, unless that times out.
+	// Kill terminates a node like SIGKILL. Stop and Leave end it with Cache.Close and Cache.Leave, and return their
+	// errors.
 	Kill(node string)
-	Stop(node string)
-	Leave(node string) (left bool)
+	Stop(node string) error
+	Leave(node string) error
 	// Start starts a node that has been killed or stopped, or a new one.
 	Start(node string)
 	// Address returns the address of a node.
@@ -78,7 +79,10 @@ type Cluster interface {
 	SetFailpoint(Failpoint)
 }
 
-// loggedCluster is a [Cluster] that records the faults of its links.
+// ErrNotRunning is the error of Stop and Leave for a node without a process.
+var ErrNotRunning = errors.New("the node is not running")
+
+// loggedCluster is a [Cluster] that records the faults of its links, and the jumps of its clocks.
 type loggedCluster struct {
 	Cluster
 	log *workload.FaultLog
@@ -97,6 +101,11 @@ func (c loggedCluster) Heal() {
 func (c loggedCluster) Reset(a, b string) {
 	c.Cluster.Reset(a, b)
 	c.log.Reset(a, b)
+}
+
+func (c loggedCluster) Jump(node string, d time.Duration) {
+	c.log.Jump(d)
+	c.Cluster.Jump(node, d)
 }
 
 // Unsupported provides no-op implementations of the optional methods of [Cluster].

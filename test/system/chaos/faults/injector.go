@@ -100,11 +100,13 @@ func (in *Injector) Run(ctx context.Context) map[string]int {
 	for ctx.Err() == nil && len(in.faults) > 0 {
 		var repairs []func()
 		since := time.Now()
+		effect := workload.NoEffect
 		for range 1 + in.rand.IntN(2) {
 			f := in.faults[in.rand.IntN(len(in.faults))]
 			in.logDetails = nil
 			start := time.Now()
 			in.noActiveFault = len(repairs) == 0
+			effect = max(effect, f.effect()) // even an attempt that fails may have halted a node
 			if repair, ok := f.inject(in); ok {
 				repairs = append(repairs, repair)
 				if f.name != "failpoint" { // fireFailpoint counts its own faults
@@ -119,11 +121,8 @@ func (in *Injector) Run(ctx context.Context) map[string]int {
 		in.logDetails = nil
 		in.logFault("repaired", time.Now())
 		in.removeExtraNode()
-		in.run.Faults.Fault(since)
+		in.run.Faults.Record(effect, since)
 		in.sleep(ctx, in.meanDuration/2)
-	}
-	if in.extraDead {
-		in.awaitRemoval()
 	}
 	for _, a := range in.cluster.Names() {
 		in.cluster.Skew(a, 0)
@@ -217,6 +216,25 @@ func (in *Injector) killAfterCommit(node string) {
 	in.cluster.Kill(node)
 }
 
+func (in *Injector) stop(node string)  { in.shutDown(node, in.cluster.Stop) }
+func (in *Injector) leave(node string) { in.shutDown(node, in.cluster.Leave) }
+
+// shutDown ends a node gracefully, and records a violation if that fails without an excuse.
+func (in *Injector) shutDown(node string, end func(node string) error) {
+	start := time.Now()
+	err := end(node)
+	if err != nil && !mayTimeOut(err, time.Since(start), !in.noActiveFault) {
+		in.fail("%s failed to shut down after %.1f s: %v", node, time.Since(start).Seconds(), err)
+	}
+}
+
+// mayTimeOut reports whether err may end a shutdown: another fault has kept the node from handing over its
+// invalidations, its replicas or its membership for all of WithTimeout. The error may have crossed processes as text.
+func mayTimeOut(err error, took time.Duration, duringFault bool) bool {
+	isTimeout := strings.Contains(err.Error(), context.DeadlineExceeded.Error())
+	return isTimeout && took >= workload.CacheTimeout && duringFault
+}
+
 func (in *Injector) killAll() {
 	for _, n := range in.cluster.Names() {
 		in.killAfterCommit(n)
@@ -256,7 +274,8 @@ func (in *Injector) tryMarkRecovering(node string) bool {
 // cluster would keep a member that never returns.
 func (in *Injector) removeExtraNode() {
 	for in.recoveringNode == extraNode {
-		if in.cluster.Leave(extraNode) {
+		err := in.cluster.Leave(extraNode)
+		if err == nil {
 			in.recoveringNode = ""
 		} else {
 			in.cluster.Start(extraNode)

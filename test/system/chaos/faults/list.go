@@ -20,6 +20,31 @@ type fault struct {
 	inject func(*Injector) (repair func(), ok bool)
 }
 
+// mildFaults maps the names of some faults to their effects. The others have the effect [workload.Disruption].
+var mildFaults = map[string]workload.Effect{
+	"wall clock set":    workload.NoEffect,
+	"clock drifts":      workload.NoEffect,
+	"clock jumps":       workload.NoEffect,
+	"needless recovery": workload.NoEffect,
+
+	"node killed":   workload.Restart,
+	"leader killed": workload.Restart,
+	"node killed between a commit and Invalidate": workload.Restart,
+	"node killed while keys are watched":          workload.Restart,
+	"node stopped":                                workload.Restart,
+	"leadership transferred":                      workload.Restart,
+	"node left":                                   workload.Restart,
+	"node joined":                                 workload.Restart,
+}
+
+func (f fault) effect() workload.Effect {
+	effect, isMild := mildFaults[f.name]
+	if !isMild {
+		return workload.Disruption
+	}
+	return effect
+}
+
 var all = []fault{
 	{"node cut off", Network, func(in *Injector) (func(), bool) { return in.cut([]string{in.anyNode()}) }},
 	{"leader cut off", Network, func(in *Injector) (func(), bool) { return in.cut([]string{in.leader()}) }},
@@ -73,13 +98,11 @@ var all = []fault{
 		return repair, ok
 	}},
 	{"power cut", Disks | Durable, func(in *Injector) (func(), bool) { return in.takeDownAll(in.cluster.CutPower) }},
-	{"node stopped", 0, func(in *Injector) (func(), bool) { return in.takeDown(in.anyNode(), in.cluster.Stop) }},
+	{"node stopped", 0, func(in *Injector) (func(), bool) { return in.takeDown(in.anyNode(), in.stop) }},
 	{"leadership transferred", 0, func(in *Injector) (func(), bool) {
-		return in.takeDown(in.leader(), in.cluster.Stop)
+		return in.takeDown(in.leader(), in.stop)
 	}},
-	{"node left", 0, func(in *Injector) (func(), bool) {
-		return in.takeDown(in.anyNode(), func(n string) { in.cluster.Leave(n) })
-	}},
+	{"node left", 0, func(in *Injector) (func(), bool) { return in.takeDown(in.anyNode(), in.leave) }},
 	{"node joined", 0, func(in *Injector) (func(), bool) {
 		if !in.tryMarkRecovering(extraNode) {
 			return nil, false

@@ -9,8 +9,9 @@ import (
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 )
 
-// maxRemovalTime is how long the cluster may take to remove a dead member when there is no other fault.
-const maxRemovalTime = 10 * DeadTimeout
+// maxRemovalTime is how long a cluster whose nodes are ready may take to remove a dead member. It includes the 2 s by
+// which Cluster.Members may lag.
+const maxRemovalTime = DeadTimeout + 2*time.Second
 
 // joinAndDie starts a node that is not in the seeds, and kills it permanently. Such a node is a non-voter,
 // so other faults need not wait for its removal.
@@ -25,21 +26,26 @@ func (in *Injector) joinAndDie() (func(), bool) {
 	return func() {}, true
 }
 
-// awaitRemoval waits until the cluster has removed the dead extra node.
-func (in *Injector) awaitRemoval() {
+// AwaitRemoval waits until the cluster has removed the extra node, if that is dead. All other nodes must be ready.
+func (in *Injector) AwaitRemoval() {
+	if !in.extraDead {
+		return
+	}
+	limit := maxRemovalTime
+	if in.cluster.Can(RealTime) { // a busy machine can cause elections, which restart the timeout
+		limit = 10 * DeadTimeout
+	}
 	address := in.cluster.Address(extraNode)
-	for start := time.Now(); time.Since(start) < maxRemovalTime; time.Sleep(50 * time.Millisecond) {
+	for start := time.Now(); time.Since(start) < limit; time.Sleep(50 * time.Millisecond) {
 		leader := in.otherLeader("")
 		if a, ok := in.cluster.Do(leader, &call.Call{
 			Kind:    call.Members,
 			Timeout: time.Second,
 		}); ok && len(a.Members) > 0 && !slices.Contains(a.Members, address) {
-			in.extraDead = false
 			return
 		}
 	}
-	in.fail("a dead member was not removed within %v", maxRemovalTime)
-	in.extraDead = false
+	in.fail("a dead member was not removed within %v", limit)
 }
 
 // recoverNeedlessly calls Recover although a majority is reachable. The call must fail.

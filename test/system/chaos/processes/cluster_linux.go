@@ -61,6 +61,7 @@ type process struct {
 	client           *rpc.Client
 	exited           chan struct{} // closed when the process exits
 	terminated       bool          // the harness terminated the process
+	diskFull         bool          // the harness has filled its disk, which may stop the node
 	lethalFailpoints int           // the number of armed failpoints that may kill the process
 	// paused and resumed determine call.Result.Paused. During a pause, and shortly after it, local reads may use
 	// a stale clock.
@@ -235,31 +236,32 @@ func (p *process) kill() {
 	_ = p.client.Close()
 }
 
-// closeTimeout is how long a node may take to close.
-const closeTimeout = 20 * time.Second
+const (
+	// leaveTimeout is the timeout of Leave.
+	leaveTimeout = 20 * time.Second
+	// maxShutdown is how long a node may take to close or leave, including the steps that follow a timeout.
+	maxShutdown = 30 * time.Second
+)
 
 // Stop implements [faults.Cluster].
-func (c *Cluster) Stop(node string) {
-	if p := c.take(node); p != nil {
-		defer p.kill()
-		select {
-		case r := <-p.client.Go("Node.Close", true, new(bool), make(chan *rpc.Call, 1)).Done:
-			if r.Error != nil {
-				c.fail(fmt.Errorf("closing %s: %w", node, r.Error))
-			}
-		case <-time.After(closeTimeout):
-			c.fail(fmt.Errorf("closing %s took more than %v", node, closeTimeout))
-		}
-	}
-}
+func (c *Cluster) Stop(node string) error { return c.shutDown(node, "Node.Close", true) }
 
 // Leave implements [faults.Cluster].
-func (c *Cluster) Leave(node string) (left bool) {
-	if p := c.take(node); p != nil {
-		defer p.kill()
-		_ = p.client.Call("Node.Leave", 20*time.Second, &left) // left stays false if the process has exited
+func (c *Cluster) Leave(node string) error { return c.shutDown(node, "Node.Leave", leaveTimeout) }
+
+// shutDown calls a method of [Node] that closes its cache, and then ends the process.
+func (c *Cluster) shutDown(node, method string, argument any) error {
+	p := c.take(node)
+	if p == nil {
+		return faults.ErrNotRunning
 	}
-	return left
+	defer p.kill()
+	select {
+	case r := <-p.client.Go(method, argument, new(bool), make(chan *rpc.Call, 1)).Done:
+		return r.Error
+	case <-time.After(maxShutdown):
+		return fmt.Errorf("%s did not return", method)
+	}
 }
 
 // Close kills all processes. It returns the failures that the harness did not cause.
@@ -315,6 +317,7 @@ func (c *Cluster) Do(node string, req *call.Call) (a call.Result, running bool) 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	a.Process = p.number
+	a.Stopped = p.terminated || p.diskFull
 	a.Paused = p.paused || p.resumedAt.Add(maxClockLag).After(start)
 	return a, true
 }

@@ -86,7 +86,14 @@ func (c *Cluster) Drift(node string, rate float64) {
 }
 
 // Fill implements [faults.Cluster].
-func (c *Cluster) Fill(node string) { c.check(c.disks[node].fill()) }
+func (c *Cluster) Fill(node string) {
+	c.mu.Lock()
+	if p := c.running[node]; p != nil {
+		p.diskFull = true
+	}
+	c.mu.Unlock()
+	c.check(c.disks[node].fill())
+}
 
 // Free implements [faults.Cluster].
 func (c *Cluster) Free(node string) { c.check(c.disks[node].free()) }

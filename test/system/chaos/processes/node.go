@@ -68,7 +68,7 @@ func RunNode(config string) error {
 		io.Reader
 		io.WriteCloser
 	}{os.Stdin, os.Stdout})
-	return call.Close(n.cache)
+	return n.cache.Close()
 }
 
 // self is the name of this node's clock.
@@ -110,15 +110,14 @@ func (n *Node) SetClock(e ClockError, _ *bool) error {
 }
 
 // Leave makes the node leave the cluster.
-func (n *Node) Leave(timeout time.Duration, left *bool) error {
+func (n *Node) Leave(timeout time.Duration, _ *bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	*left = n.cache.Leave(ctx) == nil
-	return nil
+	return n.cache.Leave(ctx)
 }
 
 // Close shuts the node down gracefully.
-func (n *Node) Close(bool, *bool) error { return call.Close(n.cache) }
+func (n *Node) Close(bool, *bool) error { return n.cache.Close() }
 
 // SetFailpoint arms a failpoint, and waits until it fires or is replaced. It reports whether it fired.
 func (n *Node) SetFailpoint(f SequencedFailpoint, hit *bool) error {

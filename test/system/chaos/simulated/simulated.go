@@ -4,6 +4,7 @@ package simulated
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -88,11 +89,12 @@ func Start(cfg Config) *Cluster {
 
 // Close stops all nodes and closes the network.
 func (c *Cluster) Close() error {
+	var errs []error
 	for _, n := range c.names {
-		c.Stop(n)
+		errs = append(errs, c.Stop(n))
 	}
 	c.closing.Wait()
-	return c.network.Close()
+	return errors.Join(append(errs, c.network.Close())...)
 }
 
 func address(name string) string { return net.JoinHostPort(name, "6701") }
@@ -148,23 +150,23 @@ func (c *Cluster) Kill(node string) {
 }
 
 // Stop implements [faults.Cluster].
-func (c *Cluster) Stop(node string) {
-	if p := c.take(node); p != nil {
-		if err := call.Close(p.cache); err != nil {
-			panic(fmt.Sprintf("closing %s: %v", node, err))
-		}
+func (c *Cluster) Stop(node string) error {
+	p := c.take(node)
+	if p == nil {
+		return faults.ErrNotRunning
 	}
+	return p.cache.Close()
 }
 
 // Leave implements [faults.Cluster].
-func (c *Cluster) Leave(node string) (left bool) {
+func (c *Cluster) Leave(node string) error {
 	p := c.take(node)
 	if p == nil {
-		return false
+		return faults.ErrNotRunning
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	return p.cache.Leave(ctx) == nil
+	return p.cache.Leave(ctx)
 }
 
 // Names implements [workload.Cluster].
@@ -201,6 +203,7 @@ func (c *Cluster) Do(node string, req *call.Call) (call.Result, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	result.Process = p.number
+	result.Stopped = c.running[node] != p
 	result.Halted = c.haltedUntil[node].After(start)
 	return result, true
 }

@@ -55,7 +55,6 @@ func TestStreamsFindStaleValues(t *testing.T) {
 		wantViolation string
 	}{
 		"a local read on another node may be old":              {"b", call.Consistency{}, 1, ""},
-		"a local read may find nothing":                        {"a", call.Consistency{}, 0, ""},
 		"a local read sees the writes of its node":             {"a", call.Consistency{}, 1, "want at least 2"},
 		"a linearizable read sees every write":                 {"b", linearizableRead, 1, "want at least 2"},
 		"a linearizable read may see a write that is underway": {"b", linearizableRead, 3, ""},
@@ -82,6 +81,15 @@ func TestStreamsFindStaleValues(t *testing.T) {
 		h.add("a", 21, 22, write(4), call.Result{Outcome: call.Rejected})
 		h.add("a", 23, 24, write(5), call.Result{})
 		expect(t, name, &streams{}, nil, h, c.wantViolation)
+	}
+}
+
+func TestOnlyUnreadableNodesMissEntries(t *testing.T) {
+	for unreadable, wantViolation := range map[bool]string{true: "", false: "want at least 1"} {
+		var h history
+		h.add("a", 1, 2, write(1), call.Result{})
+		h.add("a", 3, 4, read(call.Consistency{}), call.Result{Outcome: call.Absent, Unreadable: unreadable})
+		expect(t, "a local miss", &streams{}, nil, h, wantViolation)
 	}
 }
 
@@ -214,18 +222,20 @@ func TestLocks(t *testing.T) {
 		at            int64
 		last          call.Call
 		result        call.Result
-		jumps         bool
+		jump          time.Duration // at 3 s
 		wantViolation string
 	}{
-		"acquired after its TTL": {12, acquire, call.Result{Stored: true, Version: 20}, false, ""},
+		"acquired after its TTL": {12, acquire, call.Result{Stored: true, Version: 20}, 0, ""},
 		"acquired before its expiry": {6, acquire, call.Result{
 			Stored:  true,
 			Version: 20,
-		}, false, "while client 0 held it"},
-		"the same after a clock has jumped": {6, acquire, call.Result{Stored: true, Version: 20}, true, ""},
-		"rejected long after its TTL":       {14, acquire, call.Result{Version: 10}, false, "after its TTL"},
-		"exists long after its TTL":         {14, inspect, call.Result{Value: 1, Version: 10}, false, "after its TTL"},
-		"reappeared":                        {9, inspect, call.Result{Value: 1, Version: 10}, false, "reappeared"},
+		}, 0, "while client 0 held it"},
+		"the same after a clock has jumped": {6, acquire, call.Result{Stored: true, Version: 20}, 4 * time.Second, ""},
+		"the same after a shorter jump": {6, acquire, call.Result{Stored: true, Version: 20}, 3 * time.Second,
+			"while client 0 held it"},
+		"rejected long after its TTL": {14, acquire, call.Result{Version: 10}, 0, "after its TTL"},
+		"exists long after its TTL":   {14, inspect, call.Result{Value: 1, Version: 10}, 0, "after its TTL"},
+		"reappeared":                  {9, inspect, call.Result{Value: 1, Version: 10}, 0, "reappeared"},
 	} {
 		var h history
 		h.add("a", 1, 2, call.Call{
@@ -238,7 +248,18 @@ func TestLocks(t *testing.T) {
 			h.add("b", 7, 8, inspect, call.Result{Outcome: call.Absent})
 		}
 		h.add("b", c.at, c.at+1, c.last, c.result)
-		expect(t, name, &locks{}, &Run{Jumps: c.jumps}, h, c.wantViolation)
+		expect(t, name, &locks{}, &Run{Faults: &FaultLog{jumps: []jump{{3 * time.Second, c.jump}}}}, h, c.wantViolation)
+	}
+}
+
+func TestOnlyLocalReadsOfLocksLag(t *testing.T) {
+	for isLocal, wantViolation := range map[bool]string{true: "", false: "after its TTL"} {
+		var h history
+		h.add("a", 1, 2, call.Call{Kind: call.SetIfAbsent, Keys: oneKey, Value: 1, TTL: 800 * time.Millisecond},
+			call.Result{Stored: true})
+		level := call.Consistency{Linearizable: !isLocal}
+		h.add("b", 3, 4, call.Call{Kind: call.Read, Keys: oneKey, Consistency: level}, call.Result{Value: 1})
+		expect(t, "200 ms late", &locks{}, &Run{InProcess: true, Faults: &FaultLog{}}, h, wantViolation)
 	}
 }
 
@@ -334,6 +355,7 @@ func TestReplicas(t *testing.T) {
 		"equal":       {call.Node{Index: 5, Hash: 7, Used: 1, Budget: 2}, ""},
 		"other state": {call.Node{Index: 5, Hash: 8, Used: 1, Budget: 2}, "the states differ at index 5"},
 		"too large":   {call.Node{Index: 5, Hash: 7, Used: 3, Budget: 2}, "uses 3 bytes"},
+		"no state":    {call.Node{}, "the nodes differ"},
 		"behind":      {call.Node{Index: 4, Hash: 6, Used: 1, Budget: 2}, "the nodes differ"},
 	} {
 		var h history
@@ -345,5 +367,13 @@ func TestReplicas(t *testing.T) {
 		}})
 		h.add("b", 3, 4, call.Call{Kind: call.Inspect}, call.Result{Node: c.last})
 		expect(t, name, &replicas{}, &Run{InProcess: true}, h, c.wantViolation)
+	}
+}
+
+func TestRealNodesBrieflyUseTwiceTheirBudget(t *testing.T) {
+	for used, wantViolation := range map[int64]string{4: "", 5: "uses 5 bytes"} {
+		var h history
+		h.add("a", 1, 2, call.Call{Kind: call.Inspect}, call.Result{Node: call.Node{Index: 5, Used: used, Budget: 2}})
+		expect(t, "a budget of 2", &replicas{}, &Run{}, h, wantViolation)
 	}
 }

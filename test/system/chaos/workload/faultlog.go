@@ -11,8 +11,28 @@ import (
 type FaultLog struct {
 	start  time.Time
 	cuts   []cut
-	faults []period
+	faults []fault
+	jumps  []jump
 }
+
+// Effect is what a fault can do to the partitions. Each value includes the previous one.
+type Effect int
+
+// The effects of faults.
+const (
+	NoEffect   Effect = iota
+	Restart           // one node stops or joins, once the previous one is ready; a replica may lag
+	Disruption        // nodes may be slow or unreachable, or several may stop; a partition may be lost
+)
+
+// fault is a period in which faults were active.
+type fault struct {
+	period
+	effect Effect
+}
+
+// jump is a jump of one node's clock.
+type jump struct{ at, length time.Duration }
 
 // period is an interval, relative to the start of the run.
 type period struct{ from, to time.Duration }
@@ -51,8 +71,27 @@ func (l *FaultLog) Reset(a, b string) {
 }
 
 // Fault records that a fault of any kind was active from the given time until now.
-func (l *FaultLog) Fault(from time.Time) {
-	l.faults = append(l.faults, period{from.Sub(l.start), time.Since(l.start)})
+func (l *FaultLog) Fault(from time.Time) { l.Record(Disruption, from) }
+
+// Record is like Fault, for a fault whose effect is known.
+func (l *FaultLog) Record(effect Effect, from time.Time) {
+	l.faults = append(l.faults, fault{period{from.Sub(l.start), time.Since(l.start)}, effect})
+}
+
+// Jump records that a clock jumps ahead.
+func (l *FaultLog) Jump(d time.Duration) { l.jumps = append(l.jumps, jump{time.Since(l.start), d}) }
+
+// maxClockCorrection is how long a follower takes to correct its clock. It may be elected meanwhile.
+const maxClockCorrection = time.Second
+
+// jumped returns by how much jumps may have shortened a TTL that ran during p.
+func (l *FaultLog) jumped(p period) (sum time.Duration) {
+	for _, j := range l.jumps {
+		if p.overlaps(period{j.at, j.at + maxClockCorrection}) {
+			sum += j.length
+		}
+	}
+	return sum
 }
 
 // wasCut reports whether the link between two nodes was cut during p.
@@ -63,8 +102,15 @@ func (l *FaultLog) wasCut(a, b string, p period) bool {
 	})
 }
 
-// wasQuiet reports whether no fault was active during p.
-func (l *FaultLog) wasQuiet(p period) bool {
-	isCut := func(c cut) bool { return c.overlaps(p) }
-	return !slices.ContainsFunc(l.faults, p.overlaps) && !slices.ContainsFunc(l.cuts, isCut)
+// worstEffect returns the worst effect of the faults during p.
+func (l *FaultLog) worstEffect(p period) (worst Effect) {
+	if slices.ContainsFunc(l.cuts, func(c cut) bool { return c.overlaps(p) }) {
+		return Disruption
+	}
+	for _, f := range l.faults {
+		if f.overlaps(p) {
+			worst = max(worst, f.effect)
+		}
+	}
+	return worst
 }

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"testing"
 	"time"
 
@@ -84,6 +85,7 @@ func TestWatches(t *testing.T) {
 // final read.
 func TestIdle(t *testing.T) {
 	const ms = time.Millisecond
+	jumped := func(d time.Duration) *Run { return &Run{Faults: &FaultLog{jumps: []jump{{2000 * ms, d}}}} }
 	for name, c := range map[string]struct {
 		run           *Run
 		probes        call.Outcome
@@ -94,7 +96,9 @@ func TestIdle(t *testing.T) {
 	}{
 		"exists after a visit":        {&Run{}, call.Done, false, 2200 * ms, call.Done, ""},
 		"gone after a visit":          {&Run{}, call.Done, false, 2200 * ms, call.Absent, "was in use"},
-		"gone after a jump":           {&Run{Jumps: true}, call.Done, false, 2200 * ms, call.Absent, ""},
+		"gone just before its time":   {&Run{InProcess: true}, call.Done, false, 3399 * ms, call.Absent, "was in use"},
+		"gone after a jump":           {jumped(900 * ms), call.Done, false, 2200 * ms, call.Absent, ""},
+		"gone after a shorter jump":   {jumped(700 * ms), call.Done, false, 2200 * ms, call.Absent, "was in use"},
 		"gone without a leader":       {&Run{}, call.Unknown, false, 2200 * ms, call.Absent, ""},
 		"gone when idle":              {&Run{}, call.Done, false, 3100 * ms, call.Absent, ""},
 		"exists when idle":            {&Run{InProcess: true}, call.Done, false, 4700 * ms, call.Done, "its last use"},
@@ -120,6 +124,7 @@ func TestIdle(t *testing.T) {
 			add(1600*ms, call.Call{Kind: call.Delete}, call.Done)
 		}
 		add(c.at, read(linearizable), c.last)
+		c.run.Faults = cmp.Or(c.run.Faults, &FaultLog{})
 		expect(t, name, &idle{}, c.run, h, c.wantViolation)
 	}
 }
@@ -152,19 +157,24 @@ func TestOneLoadPerCluster(t *testing.T) {
 		twice         bool
 		leader        string
 		write         int64 // how long a write takes
+		gaps          int64
 		wantViolation string
 	}{
-		"one load":                    {false, "a", 0, ""},
-		"two loads":                   {true, "a", 0, "2 loads"},
-		"two loads with a new leader": {true, "b", 0, ""},
-		"two loads with slow links":   {true, "a", 1, ""},
+		"one load":                    {false, "a", 0, 0, ""},
+		"two loads":                   {true, "a", 0, 0, "2 loads"},
+		"two loads with a new leader": {true, "b", 0, 0, ""},
+		"two loads with slow links":   {true, "a", 1, 0, ""},
+		"two loads across a gap":      {true, "a", 0, 1, ""},
 	} {
 		var h history
 		inspect, isLeader := call.Call{Kind: call.Inspect, Map: onceMap}, call.Result{Node: call.Node{IsLeader: true}}
+		gaps := call.Call{Kind: call.Gaps, Map: onceMap}
 		h.add("a", 1, 2, inspect, isLeader)
+		h.add("a", 1, 2, gaps, call.Result{Value: 1}) // an earlier gap is no excuse
 		h.add("a", 3, 5, call.Call{Kind: call.Load, Map: onceMap}, call.Result{Loaded: true})
 		h.add("b", 4, 6, call.Call{Kind: call.Load, Map: onceMap}, call.Result{Loaded: c.twice})
 		h.add(c.leader, 7, 8, inspect, isLeader)
+		h.add("a", 7, 8, gaps, call.Result{Value: 1 + c.gaps})
 		h.add("b", 9, 9+c.write, call.Call{Kind: call.Set, Map: onceMap}, call.Result{})
 		expect(t, name, &loads{}, nil, h, c.wantViolation)
 	}

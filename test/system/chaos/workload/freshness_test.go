@@ -65,30 +65,40 @@ func TestHealthyNodesServeNoOldValue(t *testing.T) {
 	failingProbe := func(node string) func(calls) {
 		return func(c calls) { c.before[node].Result.Outcome = call.Rejected }
 	}
-	fault := func(c calls) { c.faults.faults = []period{{0, forever}} }
+	faulty := func(effect Effect) func(calls) {
+		return func(c calls) { c.faults.faults = []fault{{period{0, forever}, effect}} }
+	}
+	onCaller := func(c calls) {
+		c.read.Node = "a"
+		c.write.Call.Canceled = true
+		failingProbe("a")(c)
+	}
 	for name, c := range map[string]struct {
 		mapName       string
 		readAt        int64
 		change        func(calls)
 		wantViolation string
 	}{
-		"all are healthy":               {rows, 10_011, func(calls) {}, stale},
-		"the new value":                 {rows, 10_011, func(c calls) { c.read.Result.Value = 5 }, ""},
-		"during the invalidation":       {rows, 10_005, func(calls) {}, ""},
-		"a canceled context":            {rows, 10_011, func(c calls) { c.write.Call.Canceled = true }, ""},
-		"the reader had not caught up":  {rows, 10_011, failingProbe("b"), ""},
-		"the caller had no leader":      {rows, 10_011, failingProbe("a"), ""},
-		"the reader takes a second":     {rows, 10_011, func(c calls) { c.after["b"].To += time.Second }, ""},
-		"a third node takes a second":   {rows, 10_011, func(c calls) { c.after["l"].To += time.Second }, stale},
-		"the reader is cut off":         {rows, 10_011, cutting("l", "b", 10_005, 10_006), ""},
-		"the reader was cut off":        {rows, 10_011, cutting("l", "b", 0, 9_000), stale},
-		"a link between followers":      {rows, 10_011, cutting("a", "b", 0, 20_000), stale},
-		"any other fault":               {rows, 10_011, fault, stale},
-		"a split brain":                 {rows, 10_011, func(c calls) { inCluster("c2", c.read) }, ""},
-		"a partition lags":              {partitioned, 10_020, func(calls) {}, ""},
-		"a partition lags for too long": {partitioned, 10_050, func(calls) {}, stale},
-		"a fault prolongs the lag":      {partitioned, 10_050, fault, ""},
-		"but not beyond the probes":     {partitioned, 10_200, fault, stale},
+		"all are healthy":                     {rows, 10_011, func(calls) {}, stale},
+		"the new value":                       {rows, 10_011, func(c calls) { c.read.Result.Value = 5 }, ""},
+		"during the invalidation":             {rows, 10_005, func(calls) {}, ""},
+		"a canceled context":                  {rows, 10_011, func(c calls) { c.write.Call.Canceled = true }, ""},
+		"the reader had not caught up":        {rows, 10_011, failingProbe("b"), ""},
+		"the caller had no leader":            {rows, 10_011, failingProbe("a"), ""},
+		"the reader takes a second":           {rows, 10_011, func(c calls) { c.after["b"].To += time.Second }, ""},
+		"a third node takes a second":         {rows, 10_011, func(c calls) { c.after["l"].To += time.Second }, stale},
+		"the reader is cut off":               {rows, 10_011, cutting("l", "b", 10_005, 10_006), ""},
+		"the reader was cut off":              {rows, 10_011, cutting("l", "b", 0, 9_000), stale},
+		"a link between followers":            {rows, 10_011, cutting("a", "b", 0, 20_000), stale},
+		"any other fault":                     {rows, 10_011, faulty(Disruption), stale},
+		"the caller itself, whatever happens": {partitioned, 10_011, onCaller, stale},
+		"a split brain":                       {rows, 10_011, func(c calls) { inCluster("c2", c.read) }, ""},
+		"a partition lags":                    {partitioned, 10_020, func(calls) {}, ""},
+		"a partition lags for too long":       {partitioned, 10_050, func(calls) {}, stale},
+		"a fault prolongs the lag":            {partitioned, 10_050, faulty(Restart), ""},
+		"a wrong clock does not":              {partitioned, 10_050, faulty(NoEffect), stale},
+		"an unhealthy replica does":           {partitioned, 10_050, failingProbe("l"), ""},
+		"but not beyond the reader's probe":   {partitioned, 10_102, failingProbe("l"), stale},
 		"WaitForAll": {rows, 10_011, func(c calls) {
 			c.write.Call.Kind = call.Set
 			c.read.Result.Outcome = call.Absent
@@ -114,6 +124,9 @@ func TestOldValuesLastAMinute(t *testing.T) {
 	nothing := func(*changeHistory, *Event) {}
 	slowLoad := func(h *changeHistory, _ *Event) {
 		h.call("l", 9_000, 14_000, call.Call{Kind: call.Load, Delay: 5 * time.Second})
+	}
+	earlierLoad := func(h *changeHistory, _ *Event) {
+		h.call("l", 1_000, 4_000, call.Call{Kind: call.Load, Delay: 3 * time.Second})
 	}
 	slowRead := func(_ *changeHistory, read *Event) { read.To += patientTimeout / 2 }
 	get := func(_ *changeHistory, read *Event) { read.Call.Kind = call.Get }
@@ -143,6 +156,7 @@ func TestOldValuesLastAMinute(t *testing.T) {
 		"Get":                         {call.Rows, 99_000, get, ""},
 		"a slow load adds its time":   {call.Rows, 74_999, slowLoad, ""},
 		"but no more":                 {call.Rows, 75_000, slowLoad, stale},
+		"one that has ended does not": {call.Rows, 70_000, earlierLoad, stale},
 		"a page has two minutes":      {call.Pages, 129_999, nothing, ""},
 		"a page after two minutes":    {call.Pages, 130_000, nothing, stale},
 		"within MaxStaleness":         {call.BoundedRows, 99_999, nothing, ""},

@@ -75,14 +75,17 @@ func checkHealthyRead(run *Run, p *probes, write, read *Event) *Violation {
 func judgeHealth(run *Run, p *probes, write, read *Event) string {
 	entry := entryOf(read)
 	isHealthy := func(on process) bool { return wasHealthy(run, p, on, write, entry) }
+	isOneCluster := write.stayedIn(write.cluster()) && read.stayedIn(write.cluster())
 	switch {
+	case isInvalidation(write) && read.process() == write.process() && isOneCluster: // it takes effect immediately
 	case write.Call.Canceled:
 		return excusedCanceled
 	case !isHealthy(write.process()) || !isHealthy(read.process()) || !read.stayedIn(write.cluster()):
 		return excusedUnhealthy
 	case call.IsPartitioned(entry.mapName) && mayLag(run, p, write, read):
 		return excusedPartitioned
-	case write.Call.Kind == call.Set:
+	}
+	if write.Call.Kind == call.Set {
 		return JudgedAwaited
 	}
 	return JudgedHealthy
@@ -106,11 +109,16 @@ func wasHealthy(run *Run, p *probes, on process, write *Event, entry mapKey) boo
 	return true
 }
 
-// mayLag reports whether a read of a partitioned map may have come too early. Any node may have served it, so all must
-// be healthy. A fault or a busy machine can prolong the lag, until the probes show that all have applied the write.
+// mayLag reports whether a read of a partitioned map on a healthy node may have come too early. Reads never go back, so
+// it cannot once the node's probe has seen the write. Until then, any replica may serve it. Those lag by milliseconds,
+// unless one is unhealthy, or a fault or a busy machine delays it.
 func mayLag(run *Run, p *probes, write, read *Event) bool {
 	entry := entryOf(read)
-	var slowest, applied time.Duration
+	_, own := p.around(read.process(), write, entry)
+	if read.StartSeq > own.EndSeq {
+		return false
+	}
+	var slowest time.Duration
 	since := write.From
 	for on, all := range p.byProcess {
 		if all[0].From > read.To || all[len(all)-1].To < write.From-probeTimeout { // it was not running
@@ -119,13 +127,10 @@ func mayLag(run *Run, p *probes, write, read *Event) bool {
 		if !wasHealthy(run, p, on, write, entry) {
 			return true
 		}
-		before, after := p.around(on, write, entry)
+		before, _ := p.around(on, write, entry)
 		since = min(since, before.From)
 		slowest = max(slowest, before.To-before.From)
-		applied = max(applied, after.To)
 	}
-	if run.InProcess && run.Faults.wasQuiet(period{since, read.To}) {
-		applied = write.To
-	}
-	return read.From < applied+partitionLag+slowest
+	mayBeDelayed := !run.InProcess || run.Faults.worstEffect(period{since, read.From}) > NoEffect
+	return mayBeDelayed || read.From < write.To+partitionLag+slowest
 }

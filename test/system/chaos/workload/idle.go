@@ -25,9 +25,8 @@ const (
 	renewalDelay = 30 * time.Millisecond
 	// noVersion is a version that no entry has. Probes use it as their condition.
 	noVersion = 1 << 62
-	// minLifetime is how long an entry must stay after the start of a write or visit. It allows for a
-	// lagging clock and a leader change.
-	minLifetime = call.MaxIdle - maxRoundTrip - maxEarlyExpiry
+	// minLifetime is how long an entry must stay after the start of a write or visit. It allows for a leader change.
+	minLifetime = call.MaxIdle - maxExpiryShift
 	// maxLifetime is how long an entry may stay after a write or renewal was applied.
 	maxLifetime = call.MaxIdle*4/3 + maxExpiryDelay
 )
@@ -99,17 +98,18 @@ func (w *idle) Finish(c *Client) { c.inspectPartitions() }
 func (w *idle) Check(run *Run, calls []*Event) *Violation {
 	var keys []string
 	byKey := map[string][]*Event{} // one client makes all calls of a key, and Set is the first
-	for _, e := range checkableCalls(calls) {
+	for _, e := range withoutInspections(calls) {
 		byKey[e.Call.Keys[0]] = append(byKey[e.Call.Keys[0]], e)
 		if e.Call.Kind == call.Set && e.Result.Outcome == call.Done {
 			keys = append(keys, e.Call.Keys[0])
 		}
 	}
+	isLost := lostKeys(calls)
 	for _, key := range keys {
 		if v := checkIdleExpires(run, byKey[key]); v != nil {
 			return v
 		}
-		if v := checkIdleStays(byKey[key]); v != nil && !run.Jumps { // a clock jump may expire the entry early
+		if v := checkIdleStays(run, byKey[key]); v != nil && !isLost(byKey[key][0]) {
 			return v
 		}
 	}
@@ -118,13 +118,18 @@ func (w *idle) Check(run *Run, calls []*Event) *Violation {
 
 // checkIdleStays checks that an entry exists for at least minLifetime after its write, and after each visit
 // that satisfies isUndisturbed.
-func checkIdleStays(calls []*Event) *Violation {
+func checkIdleStays(run *Run, calls []*Event) *Violation {
+	lifetime := minLifetime
+	if !run.InProcess { // on a busy machine, the clock of the node that renews the entry may lag
+		lifetime -= maxRoundTrip
+	}
 	lastUse := calls[:1]
 	for i, e := range calls {
 		if e.Call.Kind == call.Delete {
 			break
 		}
-		if e.Call.Linearizable && e.Result.Outcome == call.Absent && e.To < lastUse[0].From+minLifetime {
+		expiry := lastUse[0].From + lifetime - run.Faults.jumped(period{lastUse[0].From, e.To})
+		if e.Call.Linearizable && e.Result.Outcome == call.Absent && e.To < expiry {
 			return violation("an entry is gone, although it was in use", slices.Concat(lastUse, calls[i:i+1])...)
 		}
 		if visit := calls[max(i-2*visitReads, 0) : i+1]; isUndisturbed(visit) {

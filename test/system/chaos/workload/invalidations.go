@@ -3,7 +3,6 @@ package workload
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -29,6 +28,10 @@ const (
 	hungTimeout = 100 * time.Millisecond
 	// lastHungKey is the key whose loads hang after the last fault and the last invalidation.
 	lastHungKey = "hung last"
+	// hungMap is a map in which nothing is invalidated, and whose loads all hang.
+	hungMap = "hung " + call.Rows
+	// maxGapNotice is how long a node that reaches the leader may take to count a gap.
+	maxGapNotice = 1100 * time.Millisecond
 	// maxPendingTime is how long invalidations may stay pending once all nodes are ready.
 	maxPendingTime = 30 * time.Second
 	// maxPropagation is how long other nodes may serve a value after its removal, in a healthy cluster.
@@ -42,7 +45,7 @@ var (
 
 // Clients implements [Workload].
 func (w *invalidations) Clients() []func(*Client) {
-	return []func(*Client){w.commit, w.commit, w.load, w.load, w.loadHotKey, w.loadHungKey, w.scan}
+	return []func(*Client){w.commit, w.commit, w.load, w.load, w.loadHotKey, w.loadHungKey, w.scan, w.hang}
 }
 
 // maps returns the names of the maps in use. A tag applies to both replicated and partitioned maps, so a
@@ -204,6 +207,31 @@ func (w *invalidations) loadHungKey(c *Client) {
 	}
 }
 
+// hang requests keys whose loads all hang.
+func (w *invalidations) hang(c *Client) {
+	for n := 0; c.Next(); n++ {
+		hangRepeatedly(c, c.maybePartitioned(hungMap), fmt.Sprint(n))
+	}
+}
+
+// hangRepeatedly makes more calls for a key on one node than that may run loads. All their queries hang. The calls
+// around them show whether the loads began in an outage, or spanned a gap; see checkTwoLoads.
+func hangRepeatedly(c *Client, name, key string) {
+	node := c.AnyNode()
+	do := func(kind call.Kind) {
+		c.Do(node, call.Call{Kind: kind, Map: name, Keys: []string{key}, Delay: time.Hour, Timeout: hungTimeout})
+	}
+	do(call.Gaps)
+	do(call.Probe)
+	for range maxLoads + 2 {
+		do(call.Load)
+	}
+	time.Sleep(maxGapNotice)
+	do(call.Probe)
+	time.Sleep(maxGapNotice)
+	do(call.Gaps)
+}
+
 // scan reads the map with MaxStaleness on all nodes, frequently enough to detect a read lease that lasts
 // too long.
 func (w *invalidations) scan(c *Client) {
@@ -250,13 +278,7 @@ func (w *invalidations) Finish(c *Client) {
 		})
 	}
 	all.Wait()
-	node := c.AnyNode()
-	req := w.anyRow(c, call.Load)
-	for range maxLoads + 2 {
-		c.Do(node, call.Call{Kind: call.Load, Map: req.Map, Keys: []string{lastHungKey}, Delay: time.Hour,
-			Timeout: hungTimeout})
-	}
-	c.inspectPartitions()
+	hangRepeatedly(c, w.anyRow(c, call.Load).Map, lastHungKey)
 }
 
 func isPending(e *Event) bool { return e != nil && e.Result.Pending > 0 }
@@ -282,13 +304,12 @@ func invalidatedBy(e *Event) (keys []mapKey) {
 
 // Check implements [Workload].
 func (w *invalidations) Check(run *Run, calls []*Event) *Violation {
-	v := cmp.Or(checkNothingPending(calls), checkStaleness(checkableCalls(calls)))
+	v := cmp.Or(checkNothingPending(calls), checkStaleness(calls))
 	if v != nil || !run.InProcess { // a busy machine can delay anything
 		return v
 	}
 	queries := queriesOf(run, calls)
-	calls = slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool {
-		return !isLoad(e) && !isInvalidation(e) && e.Call.Kind != call.Rewrite
-	})
-	return cmp.Or(checkLatency(run, calls, queries), checkOutageQueries(run, calls, queries), checkTwoLoads(calls))
+	timed := only(calls, func(e *Event) bool { return isLoad(e) || isInvalidation(e) || e.Call.Kind == call.Rewrite })
+	return cmp.Or(checkNestedLookups(run, calls), checkLatency(run, timed, queries),
+		checkOutageQueries(run, timed, queries), checkTwoLoads(calls))
 }

@@ -99,7 +99,7 @@ func TestOnlyTagsFuncProtectsFromTags(t *testing.T) {
 		"a tag, without TagsFunc":            {call.InvalidateTags, rows, untagged, ""},
 		"a key, without TagsFunc":            {call.Invalidate, rows, untagged, "stale"},
 		"a page, with TagsFunc":              {call.Invalidate, pages, call.Release{}, "stale"},
-		"a page, without TagsFunc":           {call.Invalidate, pages, untagged, ""},
+		"a page, without TagsFunc":           {call.Invalidate, pages, untagged, "stale"},
 		"a page that never has tags":         {call.Invalidate, call.Pages, untagged, "stale"},
 	} {
 		var h history
@@ -107,6 +107,37 @@ func TestOnlyTagsFuncProtectsFromTags(t *testing.T) {
 		h.add("b", 3, 4, call.Call{Kind: call.Read, Map: c.mapName, Keys: oneKey, Consistency: linearizable},
 			call.Result{Value: 4, Release: c.release})
 		expect(t, name, &invalidations{tagged: true}, &Run{}, h, c.wantViolation)
+	}
+}
+
+func TestPagesWithoutTagsFuncMayMissTagsOfRows(t *testing.T) {
+	const pages = call.Tagged + call.Pages
+	var h history
+	h.add("a", 1, 2, call.Call{Kind: call.InvalidateTags, Keys: oneKey, Value: 5}, call.Result{})
+	h.add("a", 3, 4, call.Call{Kind: call.Invalidate, Map: pages, Keys: oneKey, Value: 5}, call.Result{})
+	h.add("b", 5, 6, call.Call{Kind: call.Read, Map: pages, Keys: oneKey, Consistency: linearizable},
+		call.Result{Value: 4, Release: call.Release{Untagged: true}})
+	expect(t, "a row that was invalidated by tag", &invalidations{tagged: true}, &Run{}, h, "")
+}
+
+// Node a invalidates version 4 of a row until 2 s. A partitioned page is then built from that version.
+func TestNestedCallsSeeTheirNodesInvalidations(t *testing.T) {
+	const rows, pages = call.Partitioned + call.Rows, call.Partitioned + call.Pages
+	for name, c := range map[string]struct {
+		node          string
+		at            time.Duration
+		wantViolation string
+	}{
+		"on the same node": {"a", 3 * time.Second, "a nested call"},
+		"during the call":  {"a", 2 * time.Second, ""},
+		"on another node":  {"b", 3 * time.Second, ""},
+	} {
+		var h history
+		h.add("a", 1, 2, call.Call{Kind: call.Invalidate, Map: rows, Keys: oneKey, Value: 5}, call.Result{})
+		lookup := call.Lookup{Map: rows, Version: int64(c.at), Values: map[string]int64{"0": 4}}
+		h.add(c.node, 2, 4, call.Call{Kind: call.Load, Map: pages, Keys: oneKey},
+			call.Result{Lookups: []call.Lookup{lookup}})
+		expect(t, name, &invalidations{}, &Run{InProcess: true, Start: epoch}, h, c.wantViolation)
 	}
 }
 
@@ -143,18 +174,16 @@ func TestCallsDependOnTheirOwnDatabase(t *testing.T) {
 		result        call.Result
 		wantViolation string
 	}{
-		"no query hangs":                   {nil, 0, call.Rows, minTimeout, failed, "no value"},
-		"another node's hangs":             {[]string{"b"}, 1, call.Rows, minTimeout, failed, "no value"},
-		"a load and its hedge hang":        {[]string{"b", "c"}, 4, call.Rows, minTimeout, failed, "no value"},
-		"earlier ones hang on its node":    {[]string{"a", "a"}, 1, call.Rows, minTimeout, failed, "no value"},
-		"a later one hangs on its node":    {[]string{"a"}, 4, call.Rows, minTimeout, failed, ""},
-		"one hangs after it has failed":    {[]string{"a"}, 6, call.Rows, minTimeout, failed, "no value"},
-		"an earlier one for a page's rows": {[]string{"a"}, 1, call.Pages, minTimeout, failed, "no value"},
-		"a later one for a page's rows":    {[]string{"a"}, 4, call.Pages, minTimeout, failed, ""},
-		"a short timeout":                  {nil, 0, call.Rows, maxQueryTime, failed, ""},
-		"a halted caller":                  {nil, 0, call.Rows, minTimeout, halted, ""},
+		"no query hangs":                {nil, 0, call.Rows, minTimeout, failed, "no value"},
+		"another node's hangs":          {[]string{"b"}, 1, call.Rows, minTimeout, failed, "no value"},
+		"a load and its hedge hang":     {[]string{"b", "c"}, 4, call.Rows, minTimeout, failed, "no value"},
+		"earlier ones hang on its node": {[]string{"a", "a"}, 1, call.Rows, minTimeout, failed, "no value"},
+		"a later one hangs on its node": {[]string{"a"}, 4, call.Rows, minTimeout, failed, ""},
+		"one hangs after it has failed": {[]string{"a"}, 6, call.Rows, minTimeout, failed, "no value"},
+		"a short timeout":               {nil, 0, call.Rows, maxQueryTime, failed, ""},
+		"a halted caller":               {nil, 0, call.Rows, minTimeout, halted, ""},
 		"a closed cache": {nil, 0, call.Rows, minTimeout,
-			call.Result{Outcome: call.Rejected, Error: imdgo.ErrClosed.Error()}, ""},
+			call.Result{Outcome: call.Rejected, Error: imdgo.ErrClosed.Error(), Stopped: true}, ""},
 	} {
 		var h history
 		query := call.Query{Map: call.Rows, Keys: oneKey, Version: c.since * int64(time.Second), Delay: time.Hour}
@@ -168,12 +197,54 @@ func TestCallsDependOnTheirOwnDatabase(t *testing.T) {
 	}
 }
 
-func TestAtMostTwoLoadsPerKey(t *testing.T) {
-	for earlier, wantViolation := range []string{"", "", "3 loads"} {
+// A call for page 0 fails on node a from 3 to 5 s. At 4 s, another caller's load of that page starts there.
+func TestPagesDependOnlyOnTheirOwnBatch(t *testing.T) {
+	for name, c := range map[string]struct {
+		prefix        string
+		batch         []string      // the pages of the other load
+		timeout       time.Duration // of the other caller
+		wantViolation string
+	}{
+		"the row of another page in the batch hangs": {"", []string{"0", "1"}, 0, ""},
+		"the row of any other page hangs":            {"", oneKey, 0, "no value"},
+		"a patient caller waits for a partition":     {call.Partitioned, oneKey, 3 * time.Second, ""},
+		"its wait ends in time":                      {call.Partitioned, oneKey, 2 * time.Second, "no value"},
+		"a replicated map needs no such wait":        {"", oneKey, 3 * time.Second, "no value"},
+	} {
+		const at = int64(4 * time.Second)
+		queries := []call.Query{
+			{Map: c.prefix + call.Pages, Keys: c.batch, Version: at, Timeout: c.timeout},
+			{Map: c.prefix + call.Rows, Keys: []string{"1"}, Version: at, Delay: time.Hour},
+		}
 		var h history
-		query := call.Query{Keys: []string{lastHungKey}, Earlier: earlier}
-		h.add("a", 1, 2, call.Call{Kind: call.Load, Keys: query.Keys}, call.Result{Queries: []call.Query{query}})
-		expect(t, "a hung key", &invalidations{}, &Run{InProcess: true, Start: epoch}, h, wantViolation)
+		h.add("a", 3, 5, call.Call{Kind: call.Load, Map: c.prefix + call.Pages, Keys: oneKey, Timeout: minTimeout},
+			call.Result{Outcome: call.Rejected, Queries: queries})
+		expect(t, name, &invalidations{}, &Run{InProcess: true, Start: epoch}, h, c.wantViolation)
+	}
+}
+
+func TestAtMostTwoLoadsPerKey(t *testing.T) {
+	for name, c := range map[string]struct {
+		earlier       int
+		firstProbe    call.Outcome
+		gaps          int64
+		wantViolation string
+	}{
+		"two loads":             {1, call.Absent, 0, ""},
+		"three loads":           {2, call.Absent, 0, "3 loads"},
+		"three after an outage": {2, call.Rejected, 0, ""},
+		"three across a gap":    {2, call.Absent, 1, ""},
+	} {
+		var h history
+		add := func(kind call.Kind, result call.Result) {
+			h.add("a", int64(2*len(h)), int64(2*len(h)+1), call.Call{Kind: kind, Map: hungMap, Keys: oneKey}, result)
+		}
+		add(call.Gaps, call.Result{})
+		add(call.Probe, call.Result{Outcome: c.firstProbe})
+		add(call.Load, call.Result{Queries: []call.Query{{Map: hungMap, Keys: oneKey, Earlier: c.earlier}}})
+		add(call.Probe, call.Result{Outcome: call.Absent})
+		add(call.Gaps, call.Result{Value: c.gaps})
+		expect(t, name, &invalidations{}, &Run{InProcess: true, Start: epoch}, h, c.wantViolation)
 	}
 }
 
@@ -190,9 +261,9 @@ func TestWaitsAreBounded(t *testing.T) {
 		wantViolation string
 	}{
 		"a load at the start of an outage": {"a", call.Load, 1, 2, ""},
-		"a load during an outage":          {"a", call.Load, 3, 4, "during an outage"},
+		"a load during an outage":          {"a", call.Load, 2, 3, "during an outage"},
 		"a load after an outage":           {"a", call.Load, 7, 8, ""},
-		"Invalidate during an outage":      {"a", call.Invalidate, 3, 4, "during an outage"},
+		"Invalidate during an outage":      {"a", call.Invalidate, 2, 3, "during an outage"},
 		"InvalidateTags during an outage":  {"a", call.InvalidateTags, 3, 4, "during an outage"},
 		"Invalidate on another node":       {"b", call.Invalidate, 3, 4, ""},
 		"Invalidate for two seconds":       {"b", call.Invalidate, 3, 5, "within 1s"},
@@ -200,6 +271,14 @@ func TestWaitsAreBounded(t *testing.T) {
 		var h history
 		h.add(c.node, c.from, c.to, call.Call{Kind: c.kind, Keys: oneKey}, call.Result{})
 		expect(t, name, &invalidations{}, isolatedRun(), h, c.wantViolation)
+	}
+}
+
+func TestPartitionsGetASecondToRespond(t *testing.T) {
+	for from, wantViolation := range map[int64]string{2: "", 3: "during an outage"} {
+		var h history
+		h.add("a", from, from+1, call.Call{Kind: call.Load, Map: call.Partitioned, Keys: oneKey}, call.Result{})
+		expect(t, "a slow load", &invalidations{}, isolatedRun(), h, wantViolation)
 	}
 }
 
@@ -231,20 +310,6 @@ func TestOutageQueriesAreBounded(t *testing.T) {
 			h.add(c.invalidator, 4, 4, call.Call{Kind: call.Invalidate, Map: c.mapName, Keys: oneKey}, call.Result{})
 		}
 		expect(t, name, &invalidations{}, isolatedRun(), h, c.wantViolation)
-	}
-}
-
-// A second load is allowed if a partition has moved, because the move discards its load leases.
-func TestOneLoadPerPartition(t *testing.T) {
-	const name = call.Partitioned + onceMap
-	for placement, wantViolation := range map[string]string{"same": "2 loads", "moved": ""} {
-		var h history
-		inspect := call.Call{Kind: call.Inspect, Map: name}
-		h.add("a", 1, 2, inspect, call.Result{Node: call.Node{IsLeader: true, Placement: "same"}})
-		h.add("a", 3, 4, call.Call{Kind: call.Load, Map: name}, call.Result{Loaded: true})
-		h.add("b", 5, 6, call.Call{Kind: call.Load, Map: name}, call.Result{Loaded: true})
-		h.add("a", 7, 8, inspect, call.Result{Node: call.Node{IsLeader: true, Placement: placement}})
-		expect(t, placement, &loads{}, nil, h, wantViolation)
 	}
 }
 

@@ -23,14 +23,11 @@ type loads struct{}
 
 const (
 	loadMap = "loads"
-	// onceMap holds the key that all nodes miss at the same time.
-	onceMap = "once"
+	// onceMap holds onceKey, which all nodes miss at the same time.
+	onceMap, onceKey = "once", "0"
 	// maxHealthyLatency is the write latency up to which the cluster is considered healthy enough to
 	// respond to all lease requests in time.
-	maxHealthyLatency = 50 * time.Millisecond
-	// maxGapDelay is how long after all nodes are ready the cluster may record that a process has died. That discards
-	// the running loads, which may have missed its invalidations.
-	maxGapDelay = 3 * time.Second
+	maxHealthyLatency = 100 * time.Millisecond
 	// otherKeys is the number of keys that are deleted during a slow load. deleteBatch of them fit in the
 	// smallest memory budget.
 	otherKeys, deleteBatch = 20_000, 2_000
@@ -82,17 +79,15 @@ func (w *loads) Finish(c *Client) {
 	for _, name := range []string{loadMap, call.Refreshed} {
 		for _, key := range loadKeys {
 			c.DoOnAny(call.Call{Kind: call.Read, Map: c.maybePartitioned(name), Keys: []string{key},
-				Consistency: linearizable})
+				Consistency: linearizable, Timeout: finalTimeout})
 		}
 	}
 	if c.recorder.run.InProcess {
-		time.Sleep(maxGapDelay)
 		w.missEverywhere(c)
 		if c.IntN(2) == 0 {
 			loadIntoFullCache(c)
 		}
 	}
-	c.inspectPartitions()
 }
 
 // missEverywhere makes all nodes miss the same key. Some loads take so long that their node must renew its
@@ -103,13 +98,13 @@ func (w *loads) missEverywhere(c *Client) {
 	probe := func() {
 		for _, node := range names {
 			c.Do(node, call.Call{Kind: call.Inspect, Map: name})
-			c.Do(node, call.Call{Kind: call.Set, Map: name, Keys: []string{"probe"}})
+			c.Do(node, call.Call{Kind: call.Gaps, Map: name})
+			c.Do(node, call.Call{Kind: call.Set, Map: name, Keys: []string{"probe"}, Timeout: finalTimeout})
 		}
 	}
-	time.Sleep(maxRoundTrip)
 	probe()
 	slow := []time.Duration{0, 30 * time.Millisecond, 200 * time.Millisecond, 1200 * time.Millisecond}[c.IntN(4)]
-	load := call.Call{Kind: call.Load, Map: name, Keys: []string{"0"}, Delay: slow, Timeout: finalTimeout}
+	load := call.Call{Kind: call.Load, Map: name, Keys: []string{onceKey}, Delay: slow, Timeout: finalTimeout}
 	var all sync.WaitGroup
 	for _, node := range slices.Concat(names, names) {
 		req := load
@@ -124,7 +119,7 @@ func (w *loads) missEverywhere(c *Client) {
 	}
 	all.Wait()
 	c.DoOnAny(load)         // a hit, unless the value was discarded
-	time.Sleep(time.Second) // wait until the leader has learned of any moved partitions
+	time.Sleep(time.Second) // until the nodes have learned of any moved partition or gap
 	probe()
 }
 
@@ -144,7 +139,7 @@ func deleteOthers(c *Client, name string) {
 func (w *loads) Check(_ *Run, calls []*Event) *Violation {
 	isOnce := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, onceMap) }
 	isFull := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, call.Evictable) || e.Call.Map == fillerMap }
-	others := slices.DeleteFunc(checkableCalls(calls), func(e *Event) bool { return isOnce(e) || isFull(e) })
+	others := slices.DeleteFunc(withoutInspections(calls), func(e *Event) bool { return isOnce(e) || isFull(e) })
 	return cmp.Or(checkNoStaleLoads(others), checkOneLoad(only(calls, isOnce)), checkFullCache(only(calls, isFull)))
 }
 
@@ -154,23 +149,34 @@ func only(calls []*Event, keep func(*Event) bool) []*Event {
 }
 
 // checkOneLoad checks that the calls of missEverywhere ran the load function at most once. It skips the check if
-// the cluster was slow or changed its leader.
+// the cluster was slow, changed its leader or moved the key's partition. It also does if the cluster recorded a gap for
+// an earlier crash, which discards the running loads.
 func checkOneLoad(calls []*Event) *Violation {
 	var leaders, loaded []*Event
+	gaps := map[process]int64{}
 	for _, e := range calls {
 		switch {
 		case e.Call.Kind == call.Set && (e.Result.Outcome != call.Done || e.To-e.From > maxHealthyLatency):
 			return nil
+		case e.Call.Kind == call.Gaps:
+			before, known := gaps[e.process()]
+			if known && e.Result.Value > before {
+				return nil
+			}
+			gaps[e.process()] = e.Result.Value
 		case e.Result.Node.IsLeader:
 			leaders = append(leaders, e)
 		case e.Result.Loaded:
 			loaded = append(loaded, e)
 		}
 	}
-	stable := len(leaders) == 2 && leaders[0].process() == leaders[1].process() &&
-		(!call.IsPartitioned(leaders[0].Call.Map) ||
-			leaders[0].Result.Node.Placement == leaders[1].Result.Node.Placement)
-	if stable && len(loaded) > 1 {
+	if len(leaders) != 2 || leaders[0].process() != leaders[1].process() {
+		return nil
+	}
+	before := leaders[0].Result.Node.PartitionOf(onceKey)
+	after := leaders[1].Result.Node.PartitionOf(onceKey)
+	hasMoved := call.IsPartitioned(leaders[0].Call.Map) && before != after
+	if !hasMoved && len(loaded) > 1 {
 		return violation(fmt.Sprintf("a missing key caused %d loads in a healthy cluster", len(loaded)), loaded...)
 	}
 	return nil
@@ -206,9 +212,7 @@ func checkNoStaleLoads(calls []*Event) *Violation {
 		default:
 			key := mapKey{e.Call.Map, e.Call.Keys[0]}
 			changed[viewpoint{mapKey: key}] = lowerBound{e.Call.Value, e}
-			if !call.IsPartitioned(key.mapName) { // in a partitioned map, an isolated node may not know of the change
-				changed[viewpoint{e.process(), key}] = lowerBound{e.Call.Value, e}
-			}
+			changed[viewpoint{e.process(), key}] = lowerBound{e.Call.Value, e}
 		}
 	})
 	return found

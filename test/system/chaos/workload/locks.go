@@ -86,15 +86,26 @@ type hold struct {
 	versions       map[uint64]bool    // the entry's version after the acquisition, and after each renewal
 }
 
-// maxExpiryDelay is how long a lock may be visible after its expiry: the guaranteed 50 ms, plus the time for the
-// latest log entry to arrive.
-const maxExpiryDelay = 50*time.Millisecond + maxRoundTrip
+// expiryPrecision is how long after its expiry a node that does not lag may return an entry.
+const expiryPrecision = 50 * time.Millisecond
+
+// maxExpiryDelay adds the time for the latest log entry to arrive.
+const maxExpiryDelay = expiryPrecision + maxRoundTrip
 
 // maxRoundTrip is the maximum round-trip time of the simulated network, including one retry.
 const maxRoundTrip = 400 * time.Millisecond
 
-// maxEarlyExpiry is how early an entry may expire if the leader changes.
-const maxEarlyExpiry = 100 * time.Millisecond
+// maxExpiryShift is how far a change of leader may move an expiry, in either direction.
+const maxExpiryShift = 100 * time.Millisecond
+
+// maxVisibility returns how long after its expiry a call may find an entry. Only a local read is subject to
+// replication lag, unless a busy machine makes the leader's clock lag too.
+func maxVisibility(run *Run, isLocal bool) time.Duration {
+	if isLocal || !run.InProcess {
+		return maxExpiryDelay
+	}
+	return expiryPrecision + maxExpiryShift
+}
 
 // drift returns the margin for measuring d with clocks that may be off by 500 ppm.
 func drift(d time.Duration) time.Duration { return d/1000 + time.Microsecond }
@@ -113,11 +124,9 @@ func (w *locks) Check(run *Run, calls []*Event) *Violation {
 	for _, all := range byKey {
 		slices.SortFunc(all, func(a, b *hold) int { return int(a.acquired.StartSeq - b.acquired.StartSeq) })
 		for i, a := range all {
-			if run.Jumps {
-				break // locks may have expired early
-			}
 			for _, b := range all[i+1:] {
-				withinTTL := b.acquired.StartSeq > a.acquired.EndSeq && b.acquired.To < a.earliestExpiry
+				expiry := a.earliestExpiry - run.Faults.jumped(period{a.acquired.From, b.acquired.To})
+				withinTTL := b.acquired.StartSeq > a.acquired.EndSeq && b.acquired.To < expiry
 				beforeRelease := a.released == nil || b.acquired.EndSeq < a.released.StartSeq
 				if withinTTL && beforeRelease {
 					return violation(fmt.Sprintf("a lock was acquired while client %d held it", a.acquired.Client),
@@ -137,7 +146,7 @@ func (w *locks) Check(run *Run, calls []*Event) *Violation {
 			h = byVersion[e.Result.Version]
 		}
 		local := e.Call.Kind == call.Read && !e.Call.Linearizable
-		overdue := h != nil && h.latestExpiry != 0 && e.From > h.latestExpiry+maxExpiryDelay
+		overdue := h != nil && h.latestExpiry != 0 && e.From > h.latestExpiry+maxVisibility(run, local)
 		excused := local && e.Result.Paused
 		if overdue && !excused {
 			found = violation(fmt.Sprintf("a lock still existed %v after its TTL", e.From-h.latestExpiry), h.acquired,
@@ -186,13 +195,13 @@ func holdsOf(calls []*Event) map[int64]*hold {
 				seen:     map[process]bool{},
 				goneOn:   map[process]*Event{},
 			}
-			h.earliestExpiry = e.From + e.Call.TTL - drift(e.Call.TTL) - maxEarlyExpiry
+			h.earliestExpiry = e.From + e.Call.TTL - drift(e.Call.TTL) - maxExpiryShift
 			h.latestExpiry = e.To + e.Call.TTL + drift(e.Call.TTL)
 			holds[e.Call.Value] = h
 			byVersion[e.Result.Version] = h
 		case e.Call.Kind == call.SetIfVersion && e.Result.Stored:
 			h := byVersion[e.Call.OldVersion]
-			h.earliestExpiry = e.From + e.Call.TTL - drift(e.Call.TTL) - maxEarlyExpiry
+			h.earliestExpiry = e.From + e.Call.TTL - drift(e.Call.TTL) - maxExpiryShift
 			if h.latestExpiry != 0 {
 				h.latestExpiry = e.To + e.Call.TTL + drift(e.Call.TTL)
 			}

@@ -43,8 +43,8 @@ func maxStaleTime(name string, query time.Duration) time.Duration {
 // checkMinute checks each load against the commit of its row.
 func checkMinute(run *Run, calls []*Event, p *probes) *Violation {
 	commits := map[mapKey]*Event{}
-	slowest := map[mapKey]time.Duration{} // the longest query that may have read the old row
-	invalidated := map[int64]*Event{}     // by the version of the commit
+	earlier := map[mapKey][]*Event{}  // the loads that started before the commit
+	invalidated := map[int64]*Event{} // by the version of the commit
 	for _, e := range calls {
 		switch {
 		case e.Call.Kind == call.Commit && e.Result.Outcome == call.Done:
@@ -52,14 +52,17 @@ func checkMinute(run *Run, calls []*Event, p *probes) *Violation {
 		case isInvalidation(e):
 			invalidated[e.Call.Value] = e
 		case isLoad(e) && commits[entryOf(e)] == nil:
-			slowest[entryOf(e)] = max(slowest[entryOf(e)], e.Call.Delay)
+			earlier[entryOf(e)] = append(earlier[entryOf(e)], e)
 		}
 	}
 	for _, e := range only(calls, isLoad) {
 		value, found := valueOf(e)
 		commit := commits[entryOf(e)]
-		limit := maxStaleTime(e.Call.Map, slowest[entryOf(e)])
-		if !found || commit == nil || e.From < commit.To+limit {
+		if !found || commit == nil {
+			continue
+		}
+		limit := maxStaleTime(e.Call.Map, slowestQuery(earlier[entryOf(e)], commit))
+		if e.From < commit.To+limit {
 			continue
 		}
 		covered := max(p.coveredSince(commit, e.Result.Clusters[0]), p.coveredSince(commit, e.cluster()))
@@ -81,6 +84,17 @@ func checkMinute(run *Run, calls []*Event, p *probes) *Violation {
 		}
 	}
 	return nil
+}
+
+// slowestQuery returns the duration of the longest query that may have been running at a commit. A query starts before
+// its call ends, and may outlive it.
+func slowestQuery(loads []*Event, commit *Event) (slowest time.Duration) {
+	for _, e := range loads {
+		if e.To+e.Call.Delay >= commit.From {
+			slowest = max(slowest, e.Call.Delay)
+		}
+	}
+	return slowest
 }
 
 // coveredSince returns when the minute of a commit starts for the readers in a cluster: at the commit if its process

@@ -24,7 +24,7 @@ func (w *partitions) Finish(c *Client) {
 
 // Check implements [Workload].
 func (w *partitions) Check(run *Run, calls []*Event) *Violation {
-	return w.counters.Check(run, checkableCalls(calls))
+	return w.counters.Check(run, survivingCalls(calls))
 }
 
 // maybePartitioned returns name, or in every fifth run the name of the corresponding partitioned map. Runs
@@ -38,18 +38,40 @@ func (c *Client) maybePartitioned(name string) string {
 
 func (c *Client) usesPartitions() bool { return c.recorder.run.Seed%5 == 0 }
 
-// inspectPartitions inspects each node, so that checkableCalls can tell whether a partition has lost its entries.
+// inspectPartitions inspects each node, so that lostKeys can tell which partitions have lost their entries.
 func (c *Client) inspectPartitions() {
 	for _, node := range c.recorder.run.Cluster.Names() {
 		c.Do(node, call.Call{Kind: call.Inspect, Timeout: finalTimeout})
 	}
 }
 
-// checkableCalls returns calls without those made by inspectPartitions. If any partition has lost its entries,
-// it also omits all calls on partitioned maps.
-func checkableCalls(calls []*Event) []*Event {
-	lost := slices.ContainsFunc(calls, func(e *Event) bool { return e.Result.Node.Lost > 0 })
-	return slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool {
-		return e.Call.Kind == call.Inspect || (lost && call.IsPartitioned(e.Call.Map))
-	})
+// withoutInspections returns calls without those of inspectPartitions.
+func withoutInspections(calls []*Event) []*Event {
+	return only(calls, func(e *Event) bool { return e.Call.Kind != call.Inspect })
+}
+
+// lostKeys returns a function that reports whether the first key of a call is in a partition that has restarted empty.
+// checkLosses judges whether it was allowed to.
+func lostKeys(calls []*Event) func(*Event) bool {
+	inspections := only(calls, func(e *Event) bool { return e.Call.Kind == call.Inspect })
+	return func(e *Event) bool {
+		isLost := func(status *Event) bool { return status.Result.Node.PartitionOf(e.Call.Keys[0]).Lost }
+		return call.IsPartitioned(e.Call.Map) && slices.ContainsFunc(inspections, isLost)
+	}
+}
+
+// survivingCalls returns the calls on keys whose partitions have kept their entries.
+func survivingCalls(calls []*Event) []*Event {
+	return slices.DeleteFunc(withoutInspections(calls), lostKeys(calls))
+}
+
+// checkLosses checks that no partition has restarted empty, if the faults have only restarted one node at a time.
+func checkLosses(run *Run, calls []*Event) *Violation {
+	for _, e := range calls {
+		hasLoss := slices.ContainsFunc(e.Result.Node.Partitions, func(p call.Partition) bool { return p.Lost })
+		if hasLoss && run.Faults.worstEffect(period{0, e.To}) < Disruption {
+			return violation("a partition lost its entries, although only one node at a time was down", e)
+		}
+	}
+	return nil
 }

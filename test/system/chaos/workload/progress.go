@@ -19,11 +19,10 @@ const (
 	// localModeDelay is the time from the start of an outage until a node acts as a local cache, with a
 	// margin.
 	localModeDelay = 1100 * time.Millisecond
-	// noWaitDelay is the time from the start of an outage until the node's earlier requests to the leader
-	// have also timed out.
-	noWaitDelay = 2500 * time.Millisecond
-	// maxOutageWait is how long a call may wait for the cache once noWaitDelay has passed.
+	// maxOutageWait is how long a load may wait for the cache once localModeDelay has passed.
 	maxOutageWait = 100 * time.Millisecond
+	// maxPartitionWait is how long a load waits for the response of a partition.
+	maxPartitionWait = time.Second
 	// maxLoads is how many loads of one key a node may run at a time.
 	maxLoads = 2
 	// localTTL is how long a node keeps a value that it has loaded during an outage.
@@ -34,6 +33,8 @@ const (
 type query struct {
 	process
 	from, to time.Duration // start and end, relative to the start of the run
+	batch    []string      // all keys of the query
+	timeout  time.Duration // see call.Query.Timeout
 }
 
 // queriesOf returns the queries that the calls report.
@@ -44,7 +45,7 @@ func queriesOf(run *Run, calls []*Event) map[mapKey][]query {
 			from := time.Unix(0, req.Version).Sub(run.Start)
 			for _, key := range req.Keys {
 				k := mapKey{req.Map, key}
-				all[k] = append(all[k], query{e.process(), from, from + req.Delay})
+				all[k] = append(all[k], query{e.process(), from, from + req.Delay, req.Keys, req.Timeout})
 			}
 		}
 	}
@@ -71,72 +72,107 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 	for _, e := range calls {
 		switch took := e.To - e.From; {
 		case e.Call.Kind == call.Rewrite: // it needs a leader
-		case e.Result.Halted || strings.Contains(e.Result.Error, imdgo.ErrClosed.Error()):
+		case e.Result.Halted || (e.Result.Stopped && e.failedWith(imdgo.ErrClosed)):
 		case isInvalidation(e) && (e.Result.Outcome != call.Done || took > maxInvalidateLatency):
 			return violation(fmt.Sprintf("%v did not succeed within %v", e.Call.Kind, maxInvalidateLatency), e)
 		case e.Result.Outcome != call.Done && mustSucceed(e, queries):
 			return violation(fmt.Sprintf("%v returned no value, although its node's database is healthy",
 				e.Call.Kind), e)
-		case took > maxQueryTime+maxOutageWait && slices.ContainsFunc(run.Outages, func(o Outage) bool {
-			from, to := o.after(run, noWaitDelay)
-			return slices.Contains(o.Nodes, e.Node) && from <= e.From && e.From+maxQueryTime+maxOutageWait < to
-		}) && len(hungQueries(e, queries)) == 0:
+		case waitedInOutage(run, e) && !mayHang(e, queries, 0):
 			return violation(fmt.Sprintf("%v waited for the cluster during an outage", e.Call.Kind), e)
 		}
 	}
 	return nil
 }
 
-// hungQueries returns the queries that hang during a load, on its own node, for its keys. For a page, it considers
-// all keys of the source, because the page may be built in one batch with any other.
-func hungQueries(e *Event, queries map[mapKey][]query) (hung []query) {
-	source, isPage := call.SourceOf(e.Call.Map)
-	for k, all := range queries {
-		isOwnKey := k.mapName == e.Call.Map && slices.Contains(e.Call.Keys, k.key)
-		isSource := isPage && k.mapName == source
-		if isLoad(e) && (isOwnKey || isSource) {
-			hung = append(hung, all...)
-		}
+// waitedInOutage reports whether a call on a node without a leader took longer than its query explains.
+func waitedInOutage(run *Run, e *Event) bool {
+	var limit time.Duration
+	delay := localModeDelay
+	if isLoad(e) {
+		limit = maxQueryTime + maxOutageWait
 	}
-	return slices.DeleteFunc(hung, func(q query) bool {
-		overlaps := q.from <= e.To && e.From <= q.to
-		return q.to-q.from <= maxQueryTime || q.process != e.process() || !overlaps
+	if isLoad(e) && call.IsPartitioned(e.Call.Map) { // it may share a request from before the outage
+		delay += maxPartitionWait
+	}
+	return e.To-e.From > limit && slices.ContainsFunc(run.Outages, func(o Outage) bool {
+		from, to := o.after(run, delay)
+		return slices.Contains(o.Nodes, e.Node) && from <= e.From && e.From+limit < to
 	})
 }
 
-// mayAwaitNestedLookup reports whether a load of partitioned pages may have joined another caller's load, which
-// started after it arrived. A lookup that this load has begun keeps the timeout of the earlier callers.
+// mayHang reports whether a load may wait for a query that hangs on its own node, and started at since or later. That
+// can be a query for one of its keys, or for the row of any page that is built in one batch with its own.
+func mayHang(e *Event, queries map[mapKey][]query, since time.Duration) bool {
+	isRelevant := func(q query) bool { return q.process == e.process() && since <= q.from && q.from <= e.To }
+	hangs := func(q query) bool { return isRelevant(q) && q.to-q.from > maxQueryTime && e.From <= q.to }
+	source, isPage := call.SourceOf(e.Call.Map)
+	var awaited []mapKey
+	for _, key := range e.Call.Keys {
+		awaited = append(awaited, mapKey{e.Call.Map, key})
+		if !isPage {
+			continue
+		}
+		for _, q := range queries[mapKey{e.Call.Map, key}] {
+			for i := 0; isRelevant(q) && i < len(q.batch); i++ {
+				awaited = append(awaited, mapKey{source, q.batch[i]})
+			}
+		}
+	}
+	hasHungQuery := func(k mapKey) bool { return slices.ContainsFunc(queries[k], hangs) }
+	return isLoad(e) && slices.ContainsFunc(awaited, hasHungQuery)
+}
+
+// mayAwaitNestedLookup reports whether a load of partitioned pages may have joined the load of a more patient caller,
+// which started after it arrived. A lookup that this load has begun keeps the time of that caller, of which it may take
+// a third.
 func mayAwaitNestedLookup(e *Event, queries map[mapKey][]query) bool {
 	_, isPage := call.SourceOf(e.Call.Map)
 	if !isPage || !call.IsPartitioned(e.Call.Map) || e.Result.Loaded {
 		return false
 	}
-	startedDuring := func(q query) bool { return q.process == e.process() && e.From <= q.from && q.from <= e.To }
+	mayOutlast := func(q query) bool {
+		startedDuring := q.process == e.process() && e.From <= q.from && q.from <= e.To
+		return startedDuring && q.from+q.timeout/3+maxQueryTime >= e.To
+	}
 	return slices.ContainsFunc(e.Call.Keys, func(key string) bool {
-		return slices.ContainsFunc(queries[mapKey{e.Call.Map, key}], startedDuring)
+		return slices.ContainsFunc(queries[mapKey{e.Call.Map, key}], mayOutlast)
 	})
 }
 
 // mustSucceed reports whether a load must return a value. After three quarters of its timeout, a caller runs its
 // own function, whatever hangs elsewhere, unless its node has started a load of the key since it arrived.
 func mustSucceed(e *Event, queries map[mapKey][]query) bool {
-	startedSince := func(q query) bool { return q.from >= e.From }
-	mayHang := slices.ContainsFunc(hungQueries(e, queries), startedSince)
-	return e.Call.Timeout >= minTimeout && !mayHang && !mayAwaitNestedLookup(e, queries)
+	return e.Call.Timeout >= minTimeout && !mayHang(e, queries, e.From) && !mayAwaitNestedLookup(e, queries)
 }
 
-// checkTwoLoads checks that no node runs more than maxLoads loads of a key at a time. It considers only lastHungKey,
-// because a load does not count after an invalidation or a fault has made it too old for a new caller.
+// checkTwoLoads checks that no node runs more than maxLoads loads of a key at a time. A load does not count once it is
+// too old for a new caller, so only the keys of hangRepeatedly are checked, which are not invalidated.
 func checkTwoLoads(calls []*Event) *Violation {
+	byKey := map[mapKey][]*Event{}
+	for _, e := range only(calls, func(e *Event) bool { return len(e.Call.Keys) == 1 }) {
+		byKey[entryOf(e)] = append(byKey[entryOf(e)], e)
+	}
 	for _, e := range calls {
 		for _, q := range e.Result.Queries {
-			if q.Earlier >= maxLoads && q.Keys[0] == lastHungKey {
-				ofKey := only(calls, func(o *Event) bool { return slices.Contains(o.Call.Keys, q.Keys[0]) })
+			ofKey := byKey[mapKey{q.Map, q.Keys[0]}]
+			if q.Earlier >= maxLoads && stayedCurrent(ofKey) {
 				return violation(fmt.Sprintf("%s ran %d loads of one key at a time", e.Node, q.Earlier+1), ofKey...)
 			}
 		}
 	}
 	return nil
+}
+
+// stayedCurrent reports whether calls are those of hangRepeatedly, and show that neither the end of an outage nor a gap
+// has made its loads too old.
+func stayedCurrent(calls []*Event) bool {
+	gaps := only(calls, func(e *Event) bool { return e.Call.Kind == call.Gaps && e.Result.Outcome == call.Done })
+	probes := only(calls, func(e *Event) bool { return e.Call.Kind == call.Probe && passed(e) })
+	if len(gaps) != 2 || len(probes) != 2 {
+		return false
+	}
+	return gaps[0].process() == gaps[1].process() && gaps[0].Result.Value == gaps[1].Result.Value
 }
 
 // after returns the part of the outage that remains after delay, relative to the start of the run.

@@ -90,6 +90,7 @@ func (w *registers) Finish(c *Client) {
 				Map:         registerMap,
 				Keys:        []string{key},
 				Consistency: call.Consistency{Linearizable: true},
+				Timeout:     finalTimeout,
 			})
 		}
 	}

@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -19,7 +20,7 @@ const (
 	// maxConvergence is how long idle nodes may take to converge.
 	maxConvergence = 30 * time.Second
 	// maxOverBudgetTime is how long a node in a real process may exceed its memory budget. On a slow
-	// machine, new entries arrive before old ones are released.
+	// machine, a snapshot arrives before the old entries are released, so the node may use twice its budget.
 	maxOverBudgetTime = 2 * time.Second
 )
 
@@ -83,6 +84,11 @@ func Convergence() Workload { return &convergence{} }
 // Clients implements [Workload].
 func (*convergence) Clients() []func(*Client) { return nil }
 
+// Check implements [Workload].
+func (w *convergence) Check(run *Run, calls []*Event) *Violation {
+	return cmp.Or(w.replicas.Check(run, calls), checkLosses(run, calls))
+}
+
 func sameIndex(statuses []*Event) bool {
 	for _, e := range statuses {
 		if e == nil || e.Result.Node.Index == 0 || e.Result.Node.Index != statuses[0].Result.Node.Index {
@@ -99,19 +105,21 @@ func (w *replicas) Check(run *Run, calls []*Event) *Violation {
 	overBudgetSince := map[process]*Event{}
 	for _, e := range calls {
 		n := e.Result.Node
-		if e.Call.Kind != call.Inspect || n.Index == 0 {
+		if e.Call.Kind != call.Inspect || e.Result.Outcome != call.Done {
 			continue
 		}
-		if other := byIndex[n.Index]; other != nil && other.Result.Node.Hash != n.Hash {
+		hasState := n.Index != 0
+		if other := byIndex[n.Index]; hasState && other != nil && other.Result.Node.Hash != n.Hash {
 			return violation(fmt.Sprintf("the states differ at index %d", n.Index), other, e)
 		}
-		if n.Used <= n.Budget || n.Budget == 0 {
+		if n.Used <= n.Budget {
 			delete(overBudgetSince, e.process())
 		} else if overBudgetSince[e.process()] == nil {
 			overBudgetSince[e.process()] = e
 		}
-		if start := overBudgetSince[e.process()]; start != nil &&
-			(run.InProcess || e.To-start.From > maxOverBudgetTime) {
+		start := overBudgetSince[e.process()]
+		isExcused := start == nil || (!run.InProcess && n.Used <= 2*n.Budget && e.To-start.From <= maxOverBudgetTime)
+		if !isExcused {
 			return violation(fmt.Sprintf("a node uses %d bytes of a budget of %d", n.Used, n.Budget), e)
 		}
 		byIndex[n.Index] = e

@@ -18,6 +18,7 @@ type rowBounds struct {
 	own         map[processMapKey]lowerBound // bounds from a process's own invalidations, which apply to it immediately
 	unconfirmed map[process][]*Event         // invalidations that may still be pending on each process
 	confirmed   map[mapKey][]confirmation    // in ascending order of both time and version
+	byTags      map[int64]bool               // the versions whose invalidations include an InvalidateTags
 }
 
 type processMapKey struct {
@@ -33,7 +34,8 @@ type confirmation struct {
 
 // checkStaleness checks the values of all lookups against the invalidations that precede them.
 func checkStaleness(calls []*Event) (found *Violation) {
-	s := rowBounds{map[processMapKey]lowerBound{}, map[process][]*Event{}, map[mapKey][]confirmation{}}
+	s := rowBounds{map[processMapKey]lowerBound{}, map[process][]*Event{}, map[mapKey][]confirmation{},
+		taggedVersions(calls)}
 	chronological(calls, func(e *Event) {
 		if found == nil && e.Result.Outcome == call.Done {
 			found = s.check(e)
@@ -84,7 +86,7 @@ func (s *rowBounds) check(e *Event) *Violation {
 			return violation(fmt.Sprintf("%v returned a stale value %s (key %s of the map %s)", e.Call.Kind, reason,
 				key, e.Call.Map), f.cause, e)
 		}
-		if f := s.own[processMapKey{e.process(), mapKey{e.Call.Map, key}}]; version < f.value && appliesTo(f, e) {
+		if f := s.own[processMapKey{e.process(), mapKey{e.Call.Map, key}}]; version < f.value && s.appliesTo(f, e) {
 			return stale("after an invalidation on the same node", f)
 		}
 		lag, reason, ok := maxLag(e)
@@ -92,7 +94,7 @@ func (s *rowBounds) check(e *Event) *Violation {
 			if !ok || version >= c.value {
 				break
 			}
-			if c.at+lag <= e.From && appliesTo(c.lowerBound, e) {
+			if c.at+lag <= e.From && s.appliesTo(c.lowerBound, e) {
 				return stale(reason, c.lowerBound)
 			}
 		}
@@ -100,14 +102,51 @@ func (s *rowBounds) check(e *Event) *Violation {
 	return nil
 }
 
-// appliesTo reports whether a bound holds for a lookup. A release without TagsFunc may serve entries without tags,
-// which InvalidateTags does not remove, and pages that were built from them.
-func appliesTo(f lowerBound, e *Event) bool {
-	if !e.Result.Release.Untagged || !strings.Contains(e.Call.Map, call.Tagged) {
-		return true
+func taggedVersions(calls []*Event) map[int64]bool {
+	versions := map[int64]bool{}
+	for _, e := range calls {
+		if e.Call.Kind == call.InvalidateTags {
+			versions[e.Call.Value] = true
+		}
 	}
-	_, isPage := call.SourceOf(e.Call.Map)
-	return f.cause.Call.Kind != call.InvalidateTags && !isPage
+	return versions
+}
+
+// appliesTo reports whether a bound holds for a lookup. A release without TagsFunc may serve entries without tags,
+// which InvalidateTags does not remove, and pages that were built from them. A page and its row are invalidated with
+// the same version.
+func (s *rowBounds) appliesTo(f lowerBound, e *Event) bool {
+	mayLackTags := e.Result.Release.Untagged && strings.Contains(e.Call.Map, call.Tagged)
+	return !mayLackTags || !s.byTags[f.value]
+}
+
+// checkNestedLookups checks that a load function gets no row that its own node had invalidated. A partitioned page
+// does not reveal its row.
+func checkNestedLookups(run *Run, calls []*Event) *Violation {
+	own := map[processMapKey][]*Event{}
+	for _, e := range only(calls, func(e *Event) bool { return e.Result.Outcome == call.Done }) {
+		for _, key := range invalidatedBy(e) {
+			own[processMapKey{e.process(), key}] = append(own[processMapKey{e.process(), key}], e)
+		}
+	}
+	for _, e := range calls {
+		for _, l := range e.Result.Lookups {
+			start := time.Unix(0, l.Version).Sub(run.Start)
+			ignoresTags := e.Result.Release.Untagged
+			for key, version := range l.Values {
+				all := own[processMapKey{e.process(), mapKey{l.Map, key}}]
+				i := slices.IndexFunc(all, func(o *Event) bool {
+					isExcused := ignoresTags && o.Call.Kind == call.InvalidateTags
+					return o.To < start && version < o.Call.Value && !isExcused
+				})
+				if i >= 0 {
+					return violation(fmt.Sprintf("a nested call at %.6f s returned a stale value after an "+
+						"invalidation on the same node (key %s of the map %s)", start.Seconds(), key, l.Map), all[i], e)
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // maxLag returns how long after a removal a lookup may still return the value. It reports false if

@@ -121,11 +121,12 @@ func (w *streams) Finish(c *Client) {
 					Map:         streamMap,
 					Keys:        []string{key},
 					Consistency: call.Consistency{Linearizable: true},
+					Timeout:     finalTimeout,
 				})
 				c.Do(node, call.Call{Kind: call.Read, Map: streamMap, Keys: []string{key}, Timeout: finalTimeout})
 			}
 		}
-		c.Do(node, call.Call{Kind: call.Snapshot, Map: streamMap, Consistency: call.Consistency{Linearizable: true}})
+		c.Do(node, call.Call{Kind: call.Snapshot, Map: streamMap, Consistency: linearizable, Timeout: finalTimeout})
 	}
 }
 
@@ -133,7 +134,7 @@ func (w *streams) Finish(c *Client) {
 type streamHistory struct {
 	writes []*Event // writes[n-1] wrote n, or may have; nil if the write was rejected
 	acks   []ack    // ordered by completion
-	// deleteStartSeq is the StartSeq of the call that deletes the keys. Later reads are not checked.
+	// deleteStartSeq is the StartSeq of the call that deletes the keys. Later reads may find nothing.
 	deleteStartSeq int64
 }
 
@@ -322,7 +323,7 @@ func requirements(e *Event, histories map[stream]*streamHistory, boundsOf func(s
 // checkRead checks a value that a read returned. n is 0 for a missing entry.
 func checkRead(e *Event, s stream, n int64, h *streamHistory, required lowerBound) *Violation {
 	mayBeDeleted := h != nil && h.deleteStartSeq < e.EndSeq
-	if mayBeDeleted || (h == nil && n == 0) {
+	if n == 0 && (h == nil || mayBeDeleted) {
 		return nil
 	}
 	inRange := h != nil && n <= int64(len(h.writes))
@@ -333,8 +334,7 @@ func checkRead(e *Event, s stream, n int64, h *streamHistory, required lowerBoun
 		return violation(fmt.Sprintf("a read returned %d before it was written", n), e, h.writes[n-1])
 	}
 	local := e.Call.Consistency == call.Consistency{}
-	// A local read on a node that has not caught up may find no entry.
-	mayMiss := local && e.Call.Kind == call.Read && e.Call.Timeout != finalTimeout
+	mayMiss := local && e.Result.Unreadable // the node may have dropped its entries to install a snapshot
 	if n >= required.value || (n == 0 && mayMiss) {
 		return nil
 	}

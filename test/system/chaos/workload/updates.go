@@ -67,7 +67,7 @@ type mapKey struct{ mapName, key string }
 func (w *updates) Check(_ *Run, calls []*Event) *Violation {
 	var keys []mapKey
 	byKey := map[mapKey][]*Event{}
-	for _, e := range checkableCalls(calls) {
+	for _, e := range survivingCalls(calls) {
 		k := mapKey{e.Call.Map, e.Call.Keys[0]}
 		byKey[k] = append(byKey[k], e)
 		if len(byKey[k]) == 1 {

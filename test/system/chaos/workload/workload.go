@@ -5,8 +5,8 @@
 //
 // Implement [Workload] in a new file, and add the type to [All]. Its clients make calls with [Client.Do],
 // which records them. Its checker receives these calls in start order, and must accept everything that
-// docs/guarantees.md allows, however slow the machine is. Then plant a bug that only this checker can find;
-// see the documentation of the chaos command.
+// docs/guarantees.md allows, however slow the machine is, and no more. List its excuses in docs/evidence.md. Then
+// plant a bug that only this checker can find; see the documentation of the chaos command.
 package workload
 
 import (
@@ -186,8 +186,6 @@ type Run struct {
 	Pace time.Duration
 	// InProcess means that the nodes run in this process, in fake time.
 	InProcess bool
-	// Jumps means that clocks may jump ahead, so that entries may expire early.
-	Jumps bool
 	// DataLosses lists the periods in which the cluster lost all entries.
 	DataLosses []DataLoss
 	// Outages lists the periods in which nodes are known to have had no leader.
@@ -346,9 +344,12 @@ func (c *Client) onAll(f func(node string)) {
 	all.Wait()
 }
 
-// finalTimeout is the timeout of the final calls, which run once all nodes are ready. No other call uses
-// it, so checkers recognize those calls by it.
-const finalTimeout = 10 * time.Second
+// CacheTimeout is the default of WithTimeout, which all nodes use.
+const CacheTimeout = 10 * time.Second
+
+// finalTimeout is the timeout of the final calls, which run once all nodes are ready, and must succeed. No other call
+// uses it, so checkers recognize those calls by it.
+const finalTimeout = CacheTimeout
 
 // timeouts lists the timeouts from which [Client.Do] picks at random if a call has none. Short timeouts produce
 // more calls with an unknown outcome.

@@ -1,0 +1,53 @@
+package workload
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+// VerifyErrors checks that no call has failed with an error that a fault cannot explain, and that the final calls have
+// succeeded.
+func (w *Recorder) VerifyErrors() *Violation { return checkErrors(w.events) }
+
+func checkErrors(calls []*Event) *Violation {
+	for _, e := range calls {
+		switch {
+		case e.Result.Outcome <= call.Absent:
+		case e.failedWith(imdgo.ErrFull) && e.Call.Map != call.Evictable:
+		case e.Call.Timeout == finalTimeout:
+			return violation(fmt.Sprintf("%v failed although all nodes were ready", e.Call.Kind), e)
+		case !mayFail(e):
+			return violation(fmt.Sprintf("%v failed with an unexpected error", e.Call.Kind), e)
+		}
+	}
+	return nil
+}
+
+// mayFail reports whether the error of a call is documented for a cluster with a fault.
+func mayFail(e *Event) bool {
+	switch {
+	case e.Result.Stopped:
+		return true
+	case e.failedWith(imdgo.ErrClosed): // the node has stopped by itself
+		return false
+	case e.failedWith(imdgo.ErrStale):
+		return e.Call.Bounded || strings.HasSuffix(e.Call.Map, call.BoundedRows)
+	case e.failedWith(imdgo.ErrMapMismatch): // another release has written the entry
+		isLookup := e.Call.Kind == call.Read || e.Call.Kind == call.Probe || e.Call.Kind == call.Rewrite
+		return isLookup && call.CachesRows(e.Call.Map) && strings.Contains(e.Result.Error, "SchemaVersion")
+	case call.IsAside(e.Call.Map) && isLoad(e): // only the harness's own query can fail
+		return e.failedWith(context.DeadlineExceeded) || e.Result.Outcome == call.Unknown
+	case e.failedWith(imdgo.ErrAborted):
+		return e.Call.Kind == call.Snapshot
+	case e.failedWith(imdgo.ErrInvalid): // the bookmark is from a cluster that has lost its entries
+		return e.Call.After != "" && e.Call.Map == restartMap
+	}
+	return e.Result.Outcome == call.Unknown || e.failedWith(imdgo.ErrTimeout) || e.failedWith(imdgo.ErrNoLeader)
+}
+
+// failedWith is like errors.Is for the error of a call, of which only the text is recorded.
+func (e *Event) failedWith(err error) bool { return strings.Contains(e.Result.Error, err.Error()) }

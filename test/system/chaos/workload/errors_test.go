@@ -1,0 +1,41 @@
+package workload
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+func TestOnlyDocumentedErrorsAreExcused(t *testing.T) {
+	set := call.Call{Kind: call.Set}
+	readRow := call.Call{Kind: call.Read, Map: call.Rows}
+	for name, c := range map[string]struct {
+		req       call.Call
+		err       error
+		stopped   bool
+		isExcused bool
+	}{
+		"a timeout":                       {set, imdgo.ErrTimeout, false, true},
+		"a timeout after the last fault":  {call.Call{Timeout: finalTimeout}, imdgo.ErrTimeout, false, false},
+		"an undocumented error":           {set, errors.New("EOF"), false, false},
+		"a node that the harness stops":   {set, imdgo.ErrClosed, true, true},
+		"a node that stops by itself":     {set, imdgo.ErrClosed, false, false},
+		"a full map without eviction":     {set, imdgo.ErrFull, false, true},
+		"a full map with eviction":        {call.Call{Map: call.Evictable}, imdgo.ErrFull, false, false},
+		"a stale read with MaxStaleness":  {read(call.Consistency{Bounded: true}), imdgo.ErrStale, false, true},
+		"a stale read without it":         {read(linearizable), imdgo.ErrStale, false, false},
+		"a map of another type":           {readRow, imdgo.ErrMapMismatch, false, false},
+		"an aborted snapshot":             {call.Call{Kind: call.Snapshot}, imdgo.ErrAborted, false, true},
+		"an aborted write":                {set, imdgo.ErrAborted, false, false},
+		"a bookmark of a working cluster": {read(call.Consistency{After: "t"}), imdgo.ErrInvalid, false, false},
+	} {
+		var h history
+		h.add("a", 1, 2, c.req, call.Result{Outcome: call.Rejected, Error: c.err.Error(), Stopped: c.stopped})
+		v := checkErrors(h)
+		if (v == nil) != c.isExcused {
+			t.Errorf("%s: got violation %v, want an excuse: %v", name, v, c.isExcused)
+		}
+	}
+}
