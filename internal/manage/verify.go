@@ -18,9 +18,14 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// verifyPollInterval is how often Verify checks whether the other members have reported their hashes. They
-// report once a second.
-const verifyPollInterval = 50 * time.Millisecond
+const (
+	// verifyPollInterval is how often Verify checks whether the other members have reported their hashes. They
+	// report once a second.
+	verifyPollInterval = 50 * time.Millisecond
+	// rehashInterval is how long Verify first waits for all hashes before it starts over. A replica that is created
+	// from a later snapshot, as when a partition moves, would never report one.
+	rehashInterval = 3 * time.Second
+)
 
 // Verify compares the hashes of the replicas on all reachable members. It returns ErrDiverged if they
 // differ.
@@ -30,17 +35,18 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 	ctx, cancel := m.store.WithTimeout(forward.WaitForLeader(ctx))
 	defer cancel()
 	before := m.node.Monitor.Members()
-	parts := m.node.Partitions().All()
-	_, err = m.node.Do(ctx, 0, command.AppendChecksum)
-	results := append(panics.ForEach(parts, func(_ int, p *partition.Partition) error {
-		_, err := p.Do(ctx, 0, command.AppendChecksum)
-		return err
-	}), err)
-	if err := errors.Join(results...); err != nil {
-		return nil, errs.Wrap(op, "", errs.NotSent(err))
-	}
-	for {
-		replicas, missing := m.collectHashes(len(parts), before)
+	var partitions int
+	var hashAt time.Time
+	for interval := rehashInterval; ; {
+		if !time.Now().Before(hashAt) {
+			partitions, err = m.hashReplicas(ctx)
+			if err != nil {
+				return nil, errs.Wrap(op, "", errs.NotSent(err))
+			}
+			hashAt = time.Now().Add(interval)
+			interval *= 2 // a member may just be slow, and hashing blocks writes
+		}
+		replicas, missing := m.collectHashes(partitions, before)
 		if missing == "" {
 			return replicas, errs.Wrap(op, "", checkHashes(replicas))
 		}
@@ -50,6 +56,17 @@ func (m *Manager) Verify(ctx context.Context) (replicas []monitor.ReplicaHash, e
 				errs.WithContext(ctx, errs.ErrTimeout), missing))
 		}
 	}
+}
+
+// hashReplicas makes all groups hash their replicas, and returns the number of partitions.
+func (m *Manager) hashReplicas(ctx context.Context) (partitions int, err error) {
+	parts := m.node.Partitions().All()
+	_, err = m.node.Do(ctx, 0, command.AppendChecksum)
+	results := panics.ForEach(parts, func(_ int, p *partition.Partition) error {
+		_, err := p.Do(ctx, 0, command.AppendChecksum)
+		return err
+	})
+	return len(parts), errors.Join(append(results, err)...)
 }
 
 // collectHashes returns the hashes of all replicas. missing is a member that has not reported its new hash

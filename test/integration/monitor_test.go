@@ -456,3 +456,23 @@ func TestVerifyComparesAllReplicasDuringWrites(t *testing.T) {
 		writing.Wait()
 	})
 }
+
+// A replica that starts from a snapshot has not applied the operation that hashes the others.
+func TestVerifySucceedsWhilePartitionsMove(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		ok(t, openPartitioned[string](t, c.Node("n1").Cache, "m").Set(ctx, "k", "v"))
+		c.Stop("n3")
+		time.Sleep(5 * time.Second) // the others take over its replicas
+		cluster := c.Followers()[0].Cache.Cluster()
+		verified := make(chan error)
+		go func() {
+			_, err := cluster.Verify(ctx)
+			verified <- err
+		}()
+		synctest.Wait() // the replicas are hashed, and have yet to report
+		c.Start("n3")
+		ok(t, <-verified)
+	})
+}
