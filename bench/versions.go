@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/inelpandzic/imdgo/bench/internal/local"
+	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/bench/internal/suite"
 )
 
@@ -18,7 +19,7 @@ func versions(o suite.Options) map[string]string {
 			modules[m.Path] = m.Version
 		}
 	}
-	modules["github.com/inelpandzic/imdgo"] = revision()
+	modules["github.com/inelpandzic/imdgo"] = report.Revision()
 	found := map[string]string{"Go": runtime.Version()}
 	for _, s := range o.Systems {
 		found[s.Module] = modules[s.Module]
@@ -32,15 +33,6 @@ func versions(o suite.Options) map[string]string {
 		}
 	}
 	return found
-}
-
-// revision returns the Git revision of the imdgo checkout.
-func revision() string {
-	out, err := exec.Command("git", "describe", "--always", "--dirty").Output()
-	if err != nil {
-		return "(unknown)" // not in a checkout
-	}
-	return strings.TrimSpace(string(out))
 }
 
 func redisVersion() string {

@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"runtime"
 	"strings"
 )
@@ -56,4 +57,13 @@ func (m Machine) Describe() string {
 		text += "; initial load average " + m.Load
 	}
 	return text
+}
+
+// Revision returns the Git revision of the imdgo checkout.
+func Revision() string {
+	out, err := exec.Command("git", "describe", "--always", "--dirty").Output()
+	if err != nil {
+		return "(unknown)" // not in a checkout
+	}
+	return strings.TrimSpace(string(out))
 }
