@@ -1,0 +1,277 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/inelpandzic/imdgo/bench/internal/process"
+)
+
+const (
+	nodes = 3
+	// requestTimeout is the time that docs/operating.md allows for a node to become ready.
+	requestTimeout = 2 * time.Minute
+)
+
+// A cluster is the parent's view of the nodes. One goroutine takes the steps, and another polls.
+type cluster struct {
+	settings settings
+
+	mu           sync.Mutex // guards the fields below, and is held during a poll
+	members      [nodes]member
+	phase        string // what the cluster is going through
+	acknowledged int    // the number of entries in each ledger
+	recorder     *recorder
+}
+
+type member struct {
+	process           *process.Process // nil while the node is down; only the steps change it
+	isReady, isLeader bool
+}
+
+// run starts a cluster, takes the steps, and kills it. An error that stops the run early is one of the violations.
+func run(ctx context.Context, budget int64, rate int, steps []step) *results {
+	c := &cluster{
+		settings: settings{Secret: rand.Text() + rand.Text(), Budget: budget, Rate: rate, Epoch: time.Now()},
+		phase:    "steady",
+		recorder: newRecorder(budget, rate, steps[len(steps)-1].at),
+	}
+	err := c.run(ctx, steps)
+	for _, m := range c.members {
+		if m.process != nil {
+			m.process.Kill()
+		}
+	}
+	c.recorder.violate(err)
+	return c.recorder.finish()
+}
+
+func (c *cluster) run(ctx context.Context, steps []step) (err error) {
+	c.settings.Members, err = process.FreePorts(nodes)
+	if err != nil {
+		return err
+	}
+	log.Print("starting and filling the cluster")
+	if err := c.start(ctx, true, 0, 1, 2); err != nil {
+		return err
+	}
+	for i := range nodes { // the fill is not part of the results
+		if _, err := call[sample](ctx, c.members[i].process, "sample", none{}); err != nil {
+			return err
+		}
+	}
+	start := time.Now()
+	c.recorder.start = start
+	done := make(chan struct{})
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error {
+		defer close(done)
+		for _, s := range steps {
+			if err := sleep(ctx, time.Until(start.Add(s.at))); err != nil {
+				return err
+			}
+			if err := s.do(c, ctx); err != nil {
+				return err
+			}
+		}
+		c.audit(ctx)
+		return nil
+	})
+	group.Go(func() error {
+		for ticks := time.Tick(time.Second); ; {
+			select {
+			case <-done:
+				return c.poll(ctx)
+			case <-ticks:
+			}
+			if err := c.poll(ctx); err != nil {
+				return err
+			}
+		}
+	})
+	return group.Wait()
+}
+
+// start starts nodes, and their load once they are ready.
+func (c *cluster) start(ctx context.Context, fill bool, nodes ...int) error {
+	program, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	for _, i := range nodes {
+		s := c.settings
+		s.Addr = s.Members[i]
+		encoded, err := json.Marshal(s)
+		if err != nil {
+			return err
+		}
+		env := []string{nodeEnv + "=" + string(encoded)} // without GOGC and GOMEMLIMIT
+		p, err := process.Start(fmt.Sprint("node ", i), []string{program}, env, os.Stderr, (*exec.Cmd).Start)
+		if err != nil {
+			return err
+		}
+		c.update(func() { c.members[i].process = p })
+	}
+	if err := c.tell(ctx, "ready", none{}, nodes...); err != nil {
+		return err
+	}
+	if fill {
+		if err := c.tell(ctx, "fill", none{}, 0); err != nil {
+			return err
+		}
+	}
+	for _, i := range nodes {
+		c.update(func() { c.members[i].isReady = true })
+	}
+	return c.tell(ctx, "load", none{}, nodes...)
+}
+
+// roll restarts each of the nodes, one per interval, and the leader as early as possible.
+func (c *cluster) roll(ctx context.Context, kill bool, nodes []int, interval time.Duration) error {
+	for left := slices.Clone(nodes); len(left) > 0; {
+		start := time.Now()
+		var next int
+		c.update(func() { next = max(0, slices.IndexFunc(left, func(i int) bool { return c.members[i].isLeader })) })
+		if err := c.restart(ctx, left[next], kill, interval/20); err != nil {
+			return err
+		}
+		left = slices.Delete(left, next, next+1)
+		if err := sleep(ctx, interval-time.Since(start)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// restart replaces the process of node i, and then audits the cluster.
+func (c *cluster) restart(ctx context.Context, i int, kill bool, downtime time.Duration) error {
+	r := restart{Seconds: c.recorder.now(), Node: i, Killed: kill}
+	c.update(func() {
+		c.recordLocked(ctx, i) // a write that is acknowledged just before the node stops
+		c.phase = map[bool]string{false: "graceful restart", true: "kill"}[kill]
+		c.members[i].isReady = false
+		r.Leader = c.members[i].isLeader
+	})
+	if !kill {
+		err := c.tell(ctx, "close", none{}, i)
+		c.update(func() { c.recorder.violate(err) })
+	}
+	if err := c.poll(ctx); err != nil { // collects the last calls of node i
+		return err
+	}
+	c.update(func() {
+		c.members[i].process.Kill()
+		c.members[i] = member{}
+	})
+	if err := sleep(ctx, downtime); err != nil {
+		return err
+	}
+	start := time.Now()
+	if err := c.start(ctx, false, i); err != nil {
+		return err
+	}
+	r.Ready = time.Since(start)
+	log.Printf("restarted: %+v", r)
+	c.audit(ctx)
+	err := c.poll(ctx)
+	c.update(func() {
+		c.phase = "steady"
+		c.recorder.Restarts = append(c.recorder.Restarts, r)
+	})
+	return err
+}
+
+// audit checks that the replicas are equal, and that every node reads every acknowledged entry of the ledgers.
+func (c *cluster) audit(ctx context.Context) {
+	var count int
+	c.update(func() { count = c.acknowledged })
+	err := errors.Join(c.tell(ctx, "verify", none{}, 0), c.tell(ctx, "audit", count, 0, 1, 2))
+	c.update(func() { c.recorder.violate(err) })
+}
+
+// checkpoint measures what the nodes retain.
+func (c *cluster) checkpoint(ctx context.Context) (err error) {
+	point := checkpoint{Seconds: c.recorder.now()}
+	for i := range nodes {
+		point.Nodes[i], err = call[footprint](ctx, c.members[i].process, "measure", none{})
+		if err != nil {
+			return err
+		}
+	}
+	log.Printf("checkpoint: %+v", point)
+	c.update(func() { c.recorder.Checkpoints = append(c.recorder.Checkpoints, point) })
+	return nil
+}
+
+// poll samples each running node, and has each ready one add an entry to the ledgers.
+func (c *cluster) poll(ctx context.Context) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i, m := range c.members {
+		if m.process == nil {
+			continue
+		}
+		s, err := call[sample](ctx, m.process, "sample", none{})
+		if err != nil {
+			return err
+		}
+		c.members[i].isLeader = s.IsLeader
+		c.recorder.add(i, c.phase, s)
+		if m.isReady {
+			c.recordLocked(ctx, i)
+		}
+	}
+	c.recorder.flushIfDue()
+	return nil
+}
+
+// recordLocked has node i add an entry to the ledgers.
+func (c *cluster) recordLocked(ctx context.Context, i int) {
+	err := c.tell(ctx, "record", c.acknowledged, i)
+	c.recorder.violate(err)
+	if err == nil {
+		c.acknowledged++
+	}
+}
+
+func (c *cluster) update(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
+// tell sends a request without a result to each of the nodes in turn.
+func (c *cluster) tell(ctx context.Context, op string, args any, nodes ...int) error {
+	for _, i := range nodes {
+		if _, err := call[none](ctx, c.members[i].process, op, args); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// call waits longer than the child does, whose error says more.
+func call[Body any](ctx context.Context, p *process.Process, op string, args any) (Body, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout+10*time.Second)
+	defer cancel()
+	return process.Call[Body](ctx, p, op, args)
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return context.Cause(ctx)
+}

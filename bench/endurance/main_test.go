@@ -1,0 +1,68 @@
+package main
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestMain(m *testing.M) {
+	serveIfChild()
+	os.Exit(m.Run())
+}
+
+// The cluster survives a graceful restart and a kill, so the only violation is the one that the last step plants.
+func TestShortRun(t *testing.T) {
+	const rate = 200
+	r := run(t.Context(), 40<<20, rate, []step{
+		{time.Second, (*cluster).checkpoint},
+		{0, func(c *cluster, ctx context.Context) error { return c.restart(ctx, 1, false, 0) }},
+		{0, func(c *cluster, ctx context.Context) error { return c.restart(ctx, 2, true, 0) }},
+		{0, func(c *cluster, _ context.Context) error {
+			c.update(func() { c.acknowledged++ })
+			return nil
+		}},
+	})
+	if len(r.Restarts) != 2 || r.Calls < rate {
+		t.Errorf("got %d restarts and %d calls, want 2 and at least %d", len(r.Restarts), r.Calls, rate)
+	}
+	if len(r.Violations) != 1 || !strings.Contains(r.Violations[0], "acknowledged writes") {
+		t.Fatalf("got violations %q, want only the lost write", r.Violations)
+	}
+	dir := t.TempDir()
+	if err := r.save(filepath.Join(dir, samplesFile)); err != nil {
+		t.Fatal(err)
+	}
+	if err := present(dir); err == nil || err.Error() != r.Violations[0] {
+		t.Errorf("present returned %v, want the violation", err)
+	}
+	if svg, err := os.ReadFile(filepath.Join(dir, plotFile)); !strings.Contains(string(svg), "budget") {
+		t.Errorf("the plot lacks the budget; error: %v", err)
+	}
+}
+
+func TestViolationsAreReported(t *testing.T) {
+	const budget = 100 << 20
+	n := &node{next: sample{Errors: make(map[string]int), Evictions: 1}}
+	n.call(operation{name: "Get", call: func(int64) (item, error) { return itemOf(2), nil }}, 1, time.Now())
+	n.next.RSS = 3 * budget
+	recorder := newRecorder(budget, 1, time.Hour)
+	recorder.add(0, "kill", n.next)
+	healthy := footprint{Heap: budget, Used: budget, Goroutines: 100}
+	recorder.Checkpoints = []checkpoint{
+		{1, [nodes]footprint{healthy, healthy, healthy}},
+		{2, [nodes]footprint{{budget / 2, budget / 2, 100}, {budget * 6 / 5, budget, 100}, {budget, budget, 200}}},
+	}
+	got := strings.Join(recorder.finish().Violations, "\n")
+	const want = `1 calls failed: kill: Get: wrong value
+300 MiB resident, limit 268 MiB
+at 2 s, node 0 uses 50 MiB of its budget
+at 2 s, node 1 has a live heap of 120 MiB, but accounts for 100 MiB
+at 2 s, the goroutines have grown from 300 to 400`
+	if got != want {
+		t.Errorf("got violations\n%s\nwant\n%s", got, want)
+	}
+}
