@@ -119,7 +119,22 @@ func (c *Cluster) isCut(a, b *Node) bool {
 // Converged returns an error that lists each node's index and hash.
 //
 // It does not compare the entries of partitioned maps; use [imdgo.Cluster.Verify] for those.
-func (c *Cluster) Converged(ctx context.Context) error { return poll(ctx, c.compareReplicas) }
+func (c *Cluster) Converged(ctx context.Context) error {
+	// A hash reads every entry, so wait for the nodes that lag first. If one still does, the next poll says which.
+	_ = poll(ctx, c.compareIndexes)
+	return poll(ctx, c.compareReplicas)
+}
+
+func (c *Cluster) compareIndexes() error {
+	indexes := make(map[uint64]bool)
+	for _, n := range c.Nodes() {
+		indexes[n.Cache.Stats().AppliedIndex] = true
+	}
+	if len(indexes) > 1 {
+		return errors.New("the applied indexes differ")
+	}
+	return nil
+}
 
 func (c *Cluster) compareReplicas() error {
 	var all string
