@@ -216,29 +216,31 @@ func TestNodeStartsOnAFullDisk(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	dir := filepath.Join(smallDisks(t, "disk"), "disk")
 	quiet := imdgo.WithLogger(slog.New(slog.DiscardHandler))
-	for round := range 3 {
-		c, err := imdgo.New(imdgo.WithDataDir(dir), quiet)
-		if err == nil {
-			err = c.WaitReady(t.Context())
-		}
-		ok(t, err)
-		for i := range round {
-			if _, ok := c.Get(fmt.Sprint(i)); !ok {
-				t.Errorf("entry %d is lost", i)
+	synctest.Test(t, func(t *testing.T) { // New may wait 30 s for a replay that needs disk space
+		for round := range 3 {
+			c, err := imdgo.New(imdgo.WithDataDir(dir), quiet)
+			if err == nil {
+				err = c.WaitReady(t.Context())
 			}
+			ok(t, err)
+			for i := range round {
+				if _, ok := c.Get(fmt.Sprint(i)); !ok {
+					t.Errorf("entry %d is lost", i)
+				}
+			}
+			ok(t, errors.Join(c.Set(fmt.Sprint(round), 1), c.Close()))
+			fillDisk(t, dir)
+			if c, err = imdgo.New(imdgo.WithDataDir(dir), quiet); err == nil {
+				err = c.Close()
+			} else if errors.Is(err, unix.ENOSPC) && strings.Contains(err.Error(), dir) {
+				err = nil
+			}
+			if err != nil {
+				t.Errorf("New on a full disk: %v", err)
+			}
+			freeDisk(t, dir)
 		}
-		ok(t, errors.Join(c.Set(fmt.Sprint(round), 1), c.Close()))
-		fillDisk(t, dir)
-		if c, err = imdgo.New(imdgo.WithDataDir(dir), quiet); err == nil {
-			err = c.Close()
-		} else if errors.Is(err, unix.ENOSPC) && strings.Contains(err.Error(), dir) {
-			err = nil
-		}
-		if err != nil {
-			t.Errorf("New on a full disk: %v", err)
-		}
-		freeDisk(t, dir)
-	}
+	})
 }
 
 // The disk fills up at different points between two snapshots. Writes fail, and succeed again once there is
