@@ -180,6 +180,7 @@ func bootstrapWithRestart(t *testing.T, size int, random *rand.Rand) {
 
 // The nodes start at random times while links fail and heal.
 func TestExactlyOneClusterBootstraps(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint("nodes=", size), func(t *testing.T) {
 			forEachSeed(t, 30, func(t *testing.T, random *rand.Rand) { bootstrapWithFaults(t, size, random) })

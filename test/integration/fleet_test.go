@@ -205,6 +205,7 @@ func atMost[T cmp.Ordered](t *testing.T, what string, got, limit T) {
 
 // TestLeaderSendsEachWriteOncePerPod checks the basis of the sizing rule for the leader's link.
 func TestLeaderSendsEachWriteOncePerPod(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const followers, size = 4, 10_000
 		f := newFleet(t, 3, podBudget)

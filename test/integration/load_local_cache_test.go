@@ -167,6 +167,7 @@ func TestEveryWriteEvictsTheLocalValue(t *testing.T) {
 
 func TestLocalValuesAreDroppedAfterOutage(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, s *fixture, all [3]mapOf[int]) {
 		node, db, gate := isolateFollower(s), new(countingSource), make(chan struct{})
 		m := handleOn(all, node)

@@ -109,6 +109,7 @@ func (f *fleet) unstored() (skipped, failed uint64) {
 
 // Each storm loads values at least twice as fast as they can be replicated.
 func TestMissStormDoesNotDelayInvalidations(t *testing.T) {
+	t.Parallel()
 	const fast, slow = gigabit / 10, gigabit / 50
 	for name, s := range map[string]storm{
 		"3 pods":        {pods: 3, egress: slow, perSecond: 280, size: 10_000},
@@ -177,6 +178,7 @@ func awaitRemoval(maps map[*instance]loadingMap, key int64) {
 }
 
 func TestIdleLinkSkipsNoStore(t *testing.T) {
+	t.Parallel()
 	for name, s := range map[string]storm{
 		"all pods":     {perSecond: 100, size: 10_000},
 		"one follower": {perSecond: 80, size: 10_000, only: (*fleet).follower},
@@ -271,6 +273,7 @@ func TestColdStartStoresPopularKeys(t *testing.T) {
 }
 
 func TestUnresponsiveFollowerDoesNotStopStores(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := storm{pods: 3, egress: gigabit, rtt: time.Millisecond, perSecond: 100, size: 10_000, only: (*fleet).leader}
 		f, maps := s.setUp(t)
@@ -286,6 +289,7 @@ func TestUnresponsiveFollowerDoesNotStopStores(t *testing.T) {
 // Explicit writes at four times the capacity of the link build a queue of 15 s, unless the leader drops those
 // whose callers have given up.
 func TestLeaderDropsOverdueWrites(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 3, podBudget)
 		leader := f.leader()
@@ -307,6 +311,7 @@ func TestLeaderDropsOverdueWrites(t *testing.T) {
 // A Delete overtakes the waiting stores, which must not bring the keys back. Nor may the removal of a row that a
 // refresh no longer finds be skipped.
 func TestRemovalsWinDuringMissStorm(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := storm{pods: 3, egress: gigabit / 50, rtt: time.Millisecond, perSecond: 1, size: 10_000, keysPerCall: 100,
 			only: (*fleet).follower}
@@ -340,6 +345,7 @@ func TestRemovalsWinDuringMissStorm(t *testing.T) {
 }
 
 func TestCloseDuringMissStorm(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := storm{pods: 3, egress: gigabit / 50, rtt: time.Millisecond, perSecond: 5, size: 10_000, keysPerCall: 200,
 			only: (*fleet).follower}

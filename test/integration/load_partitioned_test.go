@@ -31,6 +31,7 @@ func slowLinks(c *imdgotest.Cluster, delay time.Duration) {
 // large one, or a distant one for a caller with a short deadline.
 func TestGetOrLoadFindsCachedValue(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	for name, test := range map[string]struct {
 		size  int
 		delay time.Duration // per packet
@@ -65,6 +66,7 @@ func TestGetOrLoadFindsCachedValue(t *testing.T) {
 // finishes, it must not release the second one's lease, or another node would load the value concurrently.
 func TestFailedLoadDoesNotReleaseNextLease(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), imdgotest.NewCluster(t, 3)
 		all := openPartitionedOnAll(t, c)

@@ -242,6 +242,7 @@ func TestLostHedgeRequestLeavesTimeToLoad(t *testing.T) {
 // other node may start a third load.
 func TestOneHedgeAmongManyNodes(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.Cluster = imdgotest.NewCluster(t, testtier.Pick(7, 30))
 		db := countingSource{latency: 600 * time.Millisecond}
@@ -320,6 +321,7 @@ func TestLoadsMayDependOnEachOther(t *testing.T) {
 
 func TestRefreshesBackOffAcrossTheCluster(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		ok(t, m[0].Set(ctx, "k", 0))
 		time.Sleep(8 * time.Second)
@@ -378,6 +380,7 @@ func TestRefreshesOfAWarmUpAreSpread(t *testing.T) {
 // cluster, where the key is deleted.
 func TestLoadIsNotStoredAcrossClusterChange(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.start(t)
 		time.Sleep(5 * time.Second)
@@ -418,6 +421,7 @@ func discardedLoads(s *fixture) (n uint64) {
 
 func TestOnlyAChangeOfItsOwnKeyDiscardsALoad(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	for name, removals := range map[string]struct {
 		sameMap bool
 		opts    []imdgo.MapOption

@@ -68,6 +68,7 @@ func TestHangingSourcesFailNoCallsOnHealthyNodes(t *testing.T) {
 
 func TestHangingSourceGetsTwoQueriesPerNode(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		var sources [3]hangingSource
 		var callers sync.WaitGroup
@@ -90,6 +91,7 @@ func TestHangingSourceGetsTwoQueriesPerNode(t *testing.T) {
 // The source is healthy, and its query takes less than two thirds of the callers' time.
 func TestShortDeadlineWhileTheLeaderIsLost(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, s *fixture, m [3]mapOf[int]) {
 		follower := handleOn(m, s.Followers()[0])
 		s.Isolate(s.Leader().Name)
@@ -149,6 +151,7 @@ func TestTwoHangingNestedQueriesFailTwoCalls(t *testing.T) {
 // The source is healthy, and the ten queries take half of the caller's time.
 func TestManyNestedCallsWhileTheLeaderIsLost(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, s *fixture, m [3]mapOf[int]) {
 		follower := handleOn(m, s.Followers()[0])
 		s.Isolate(s.Leader().Name)
@@ -171,6 +174,7 @@ func TestManyNestedCallsWhileTheLeaderIsLost(t *testing.T) {
 // The second query is the hedge. The others start at three quarters, on the first node and on the third.
 func TestSlowSourceCausesNoStampede(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	for latency, queries := range map[time.Duration]int{600 * time.Millisecond: 2, 900 * time.Millisecond: 4} {
 		runOnAllNodes(t, latency.String(), func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 			db := countingSource{latency: latency}

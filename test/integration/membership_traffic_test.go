@@ -14,6 +14,7 @@ func staticSeeds() imdgo.Option { return imdgo.WithMembers(pod(1), pod(2), pod(3
 
 // Three seeds leave room for more voters, but no other pod may vote.
 func TestIdleNonVotersCauseLittleTraffic(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		pods := testtier.Pick(10, 30)
 		f := newFleet(t, pods, podBudget, staticSeeds())
@@ -40,6 +41,7 @@ func TestDistantPodsJoinStaticSeeds(t *testing.T) {
 }
 
 func TestJoinsShareHealthTables(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 3, podBudget)
 		f.setLinks(time.Millisecond, gigabit)

@@ -43,6 +43,7 @@ func TestAnyNodeTransfersLeadershipToAnyNode(t *testing.T) {
 }
 
 func TestRemoveRejectsLiveMembers(t *testing.T) {
+	t.Parallel()
 	forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 3, opts...)
 		c.WaitReady()
@@ -162,6 +163,7 @@ func wantDrainBlocked(t *testing.T, c *imdgotest.Cluster, drained *imdgotest.Nod
 }
 
 func TestSimultaneousDrainsAreSerialized(t *testing.T) {
+	t.Parallel()
 	forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 3, opts...)
 		c.WaitReady()

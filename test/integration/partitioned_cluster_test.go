@@ -651,6 +651,7 @@ func TestPartitionsMoveBetweenDisks(t *testing.T) {
 // While a replica cannot write that file, the partition does not move and keeps its entries.
 func TestPartitionStaysWhileItCannotBeSealed(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	dir := t.TempDir()
 	c := imdgotest.NewCluster(t, 3, imdgotest.WithLoopback(), imdgotest.WithDataDirs(dir),
 		imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))

@@ -35,6 +35,7 @@ func openPartitionedOnAll(t *testing.T, c *imdgotest.Cluster, opts ...imdgo.MapO
 
 func TestPartitionedMapOnEveryNode(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	for _, nodes := range []int{1, 3, 5} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -77,6 +78,7 @@ func TestPartitionedMapOnEveryNode(t *testing.T) {
 
 func TestPartitionedEntriesExpire(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), imdgotest.NewCluster(t, 3)
 		all := openPartitionedOnAll(t, c, imdgo.TTL(time.Minute))
@@ -113,6 +115,7 @@ func TestPartitionedEntriesExpire(t *testing.T) {
 }
 
 func TestNameBelongsToOneKindOfMap(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), imdgotest.NewCluster(t, 3)
 		all := openPartitionedOnAll(t, c)
@@ -153,6 +156,7 @@ type groupedKey string
 func (g groupedKey) PartitionKey() string { return string(g[:1]) }
 
 func TestKeysWithOnePartitionKeyAreWrittenTogether(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		m, err := imdgo.OpenPartitionedMap[groupedKey, int](c.Nodes()[0].Cache, "m", imdgo.MaxEntries(32),
@@ -203,6 +207,7 @@ func TestPartialErrorNamesTheKeys(t *testing.T) {
 }
 
 func TestOneNodeLoadsAMissingValue(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		ctx, c := t.Context(), imdgotest.NewCluster(t, 3)
 		all := openPartitionedOnAll(t, c)
@@ -230,6 +235,7 @@ func TestOneNodeLoadsAMissingValue(t *testing.T) {
 // The first node to use a partitioned map sets the partition count, even if it is not the leader.
 func TestFirstUserSetsPartitionCount(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 2)
 		c.Start("late", imdgo.WithPartitionCount(12))

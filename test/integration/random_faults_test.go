@@ -241,6 +241,7 @@ func TestLockHasOneHolderDuringFaults(t *testing.T) {
 // At most a minority of the nodes is down at any time. A write that was applied twice would get a
 // different version.
 func TestAcknowledgedWritesSurviveKills(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{3, 5} {
 		t.Run(fmt.Sprint("nodes=", size), func(t *testing.T) {
 			forEachSeed(t, 3, func(t *testing.T, random *rand.Rand) { testWritesSurviveKills(t, size, random) })

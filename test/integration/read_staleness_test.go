@@ -84,6 +84,7 @@ func TestReadLeaseCountsFromTheRequest(t *testing.T) {
 
 func TestReadLeaseOutlastsAnElection(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	for phase := range testtier.Pick(3, 15) {
 		t.Run(fmt.Sprint(phase), func(t *testing.T) {
 			t.Parallel()

@@ -44,6 +44,7 @@ func killAllBut(c *imdgotest.Cluster, n int) (dead []string) {
 }
 
 func TestRecoverKeepsLocalData(t *testing.T) {
+	t.Parallel()
 	forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 3, opts...)
 		left := countdown(c, time.Hour)
@@ -345,6 +346,7 @@ func (f writerFunc) Write(p []byte) (int, error) { f(p); return len(p), nil }
 // peer expires, and the old cluster continues.
 func TestSplitBrainAfterAutomaticRecoveryMerges(t *testing.T) {
 	testtier.Standard(t)
+	t.Parallel()
 	forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 0, append(opts,
 			imdgotest.WithCacheOptions(imdgo.WithMembers("n1"), imdgo.WithDeadMemberTimeout(deadMemberTimeout)))...)

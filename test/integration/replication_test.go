@@ -15,6 +15,7 @@ import (
 
 // A follower receives nothing during a burst of writes, after which the cluster is quiet.
 func TestFollowerCatchesUpAfterBurst(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		long, disks, nonVoter bool
 		rate                  int
@@ -94,6 +95,7 @@ func TestLeaderDoesNotCopyLargeWritePerFollower(t *testing.T) {
 
 // Heartbeats must not wait behind writes, whatever their size.
 func TestWriteOnSlowLinkCausesNoElection(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		long, onFollower, partitioned bool
 		pods, writers, size           int
