@@ -17,6 +17,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testutil/footprint"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 const (
@@ -477,6 +478,7 @@ func TestHotKeyIsCachedAgainWhileReadersOverlap(t *testing.T) {
 
 // Some services call set after every hit, or after every query for another key.
 func TestFillsWithoutAMissLeaveAHotKeyCached(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const readersPerNode = 3
 	slowLeader := func(c *imdgotest.Cluster) {

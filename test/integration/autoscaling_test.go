@@ -61,7 +61,7 @@ func (a *autoscaled) wantBootstraps(t *testing.T, want int) {
 }
 
 func TestPodsThatStartPartitionedFormAtMostOneCluster(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	for _, tt := range []struct {
 		name     string
@@ -94,7 +94,7 @@ func TestPodsThatStartPartitionedFormAtMostOneCluster(t *testing.T) {
 // The pods that close include all voters, and they close at the same time. With a network latency, the leader
 // needs several seconds to remove them.
 func TestScalingFrom3To30AndBackKeepsEntries(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		a := newAutoscaled(t)

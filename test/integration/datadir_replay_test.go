@@ -27,6 +27,7 @@ func revokeAfterSnapshot(t *testing.T, m mapOf[string]) {
 }
 
 func TestRestartedNodeDoesNotGoBackInTime(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.start(t, imdgotest.WithDataDirs(t.TempDir()), imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(4<<20)))

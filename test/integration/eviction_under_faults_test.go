@@ -159,6 +159,7 @@ func (p *pressure) check() {
 // The leader is restarted, isolated and stopped during evictions. With IMDGO_SOAK set, the test lasts for a
 // million evictions.
 func TestEvictionsDuringLeaderChanges(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	evictions := testtier.Pick(8000, 20_000)
 	if testtier.IsSoak() {

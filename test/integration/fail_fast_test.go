@@ -54,6 +54,7 @@ func waitQuorumLost(t *testing.T, c *imdgo.Cache) {
 }
 
 func TestCallsFailFastWithoutAQuorum(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for _, variant := range []string{"leader", "follower", "follower with a data directory"} {
 		forEachKind(t, variant, func(t *testing.T, s *fixture) {

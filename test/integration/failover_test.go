@@ -198,7 +198,7 @@ func TestFailedDiskDuringAnElection(t *testing.T) {
 // A lagging voter grants every vote. Each of the other two wins with it, appends an entry, and so rejects the other's
 // next candidacy. If each rejection started an election immediately, they would depose each other forever.
 func TestCandidatesDoNotDuel(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	for range 16 { // the duel starts only if Raft's random timer fires first on the voter with the second newest log
 		synctest.Test(t, func(t *testing.T) {

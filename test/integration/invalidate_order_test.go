@@ -144,6 +144,7 @@ func TestInvalidateAllIsNotLost(t *testing.T) {
 }
 
 func TestUpdateWaitsForAPendingRemoval(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, invalidate := range map[string]func(*imdgo.Cache, mapOf[int]) error{
 		"key": func(_ *imdgo.Cache, m mapOf[int]) error { return m.Invalidate(canceledContext(), "ada/token") },
@@ -173,7 +174,7 @@ func TestUpdateWaitsForAPendingRemoval(t *testing.T) {
 
 // The node can reach the leader, so its invalidations must not wait for its own snapshot.
 func TestNodeThatReceivesASnapshotSendsItsInvalidations(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(64<<20)))
@@ -216,7 +217,7 @@ func TestInvalidateTagsAcceptsAnyNumber(t *testing.T) {
 
 // The tags exceed the memory for failing groups, and the budget of the partitions' logs.
 func TestManyTagsDoNotOverflowInAHealthyCluster(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20)))
@@ -231,7 +232,7 @@ func TestManyTagsDoNotOverflowInAHealthyCluster(t *testing.T) {
 
 // No session carries one of the tags, so none may be lost to an overflow.
 func TestPendingProductTagsRemoveNoSessions(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const budget = 64 << 20
@@ -263,7 +264,7 @@ func TestPendingProductTagsRemoveNoSessions(t *testing.T) {
 
 // A node that falls behind knows the partitions, so its removals for both kinds of maps overtake its snapshot.
 func TestNodeThatCatchesUpSendsItsInvalidations(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.start(t, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(64<<20)))

@@ -215,7 +215,7 @@ func TestLocalValuesUseFreeMemory(t *testing.T) {
 // The node catches up with the leader before it has freed the values that it cached locally during the
 // outage.
 func TestLocalValuesYieldToEntries(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		const budget = 8 << 20

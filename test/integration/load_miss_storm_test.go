@@ -109,6 +109,7 @@ func (f *fleet) unstored() (skipped, failed uint64) {
 
 // Each storm loads values at least twice as fast as they can be replicated.
 func TestMissStormDoesNotDelayInvalidations(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	const fast, slow = gigabit / 10, gigabit / 50
 	for name, s := range map[string]storm{
@@ -178,6 +179,7 @@ func awaitRemoval(maps map[*instance]loadingMap, key int64) {
 }
 
 func TestIdleLinkSkipsNoStore(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, s := range map[string]storm{
 		"all pods":     {perSecond: 100, size: 10_000},

@@ -30,7 +30,7 @@ func slowLinks(c *imdgotest.Cluster, delay time.Duration) {
 // GetOrLoad waits only briefly for other nodes. That must be long enough to fetch a cached value, even a
 // large one, or a distant one for a caller with a short deadline.
 func TestGetOrLoadFindsCachedValue(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		size  int

@@ -91,6 +91,7 @@ func wantFasterThan(t *testing.T, limit time.Duration, f func()) {
 }
 
 func TestCallerDependsOnlyOnItsOwnSource(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	runOnAllNodes(t, "a row changes faster than it loads", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		db := countingSource{latency: 300 * time.Millisecond}
@@ -266,6 +267,7 @@ func TestOneHedgeAmongManyNodes(t *testing.T) {
 }
 
 func TestLoadOutlastsItsCallers(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	runOnAllNodes(t, "and fills the cache", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		db := countingSource{latency: 1500 * time.Millisecond}
@@ -420,7 +422,7 @@ func discardedLoads(s *fixture) (n uint64) {
 }
 
 func TestOnlyAChangeOfItsOwnKeyDiscardsALoad(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	for name, removals := range map[string]struct {
 		sameMap bool

@@ -126,7 +126,7 @@ func TestNodeKeepsNoValueOfPartitionThatItDoesNotHold(t *testing.T) {
 }
 
 func TestSkippedValuesStayLocal(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.start(t, everyNodeHoldsEveryPartition)
@@ -157,6 +157,7 @@ func TestSkippedValuesStayLocal(t *testing.T) {
 }
 
 func TestNodeThatReceivesSnapshotIsLocalCache(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.Cluster = filledCluster(t)
@@ -185,6 +186,7 @@ func TestNodeThatReceivesSnapshotIsLocalCache(t *testing.T) {
 }
 
 func TestRefreshesContinueDuringOutage(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	for _, after := range []time.Duration{2 * time.Second, 12 * time.Second} {
 		forEachKind(t, after.String(), func(t *testing.T, s *fixture) {

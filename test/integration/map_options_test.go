@@ -82,6 +82,7 @@ func optionsProblem(n *imdgotest.Node) string {
 }
 
 func TestOptionsOfPreviousReleaseAreDroppedBeforeFirstWrite(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for _, durable := range []bool{false, true} {
 		withPages(t, durable, func(t *testing.T, c *imdgotest.Cluster, pages pageOpener) {
@@ -99,6 +100,7 @@ func TestOptionsOfPreviousReleaseAreDroppedBeforeFirstWrite(t *testing.T) {
 }
 
 func TestCanaryOptionsAreDroppedWithCanary(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, remove := range map[string]func(*imdgotest.Cluster){
 		"leave":   func(c *imdgotest.Cluster) { c.Leave("n3") },

@@ -133,7 +133,7 @@ func TestMaxIdle(t *testing.T) {
 // A burst of reads touches several times as many entries as the renewal queues hold. For some partitions,
 // the reading node holds no replica.
 func TestMaxIdleRenewsEveryEntryOfABurst(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	for name, burst := range map[string]struct {
 		keys, length int

@@ -41,6 +41,7 @@ func TestDistantPodsJoinStaticSeeds(t *testing.T) {
 }
 
 func TestJoinsShareHealthTables(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 3, podBudget)

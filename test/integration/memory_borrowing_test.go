@@ -111,6 +111,7 @@ func TestMapsBorrowIdleMemoryAndReturnIt(t *testing.T) {
 }
 
 func TestNoEvictionMapGetsExactlyItsShare(t *testing.T) {
+	testtier.Long(t)
 	forEachLender(t, func(t *testing.T, c *imdgotest.Cluster, lender, borrower string) {
 		locks := openTenant(t, c.Node("n1").Cache, lender, imdgo.NoEviction)
 		fill := func(when string) {
@@ -134,6 +135,7 @@ func TestNoEvictionMapGetsExactlyItsShare(t *testing.T) {
 // The lender is empty and has lent out most of its memory. It then receives a value that is several times
 // larger than its remaining limit.
 func TestLargeWriteWaitsForLentMemory(t *testing.T) {
+	testtier.Long(t)
 	write := func(size int, delay time.Duration) func(*testing.T) {
 		return func(t *testing.T) {
 			forEachLender(t, func(t *testing.T, c *imdgotest.Cluster, lender, borrower string) {
@@ -169,7 +171,7 @@ func TestCacheOfStringsFillsItsBudget(t *testing.T) {
 }
 
 func TestPartitionedMapHoldsMoreThanReplicatedMap(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	const budget = 20 << 20
 	held := make(map[string]int)

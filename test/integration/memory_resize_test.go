@@ -20,7 +20,7 @@ func setBudgetOfOnePercent(budget int64) (previousLimit int64) {
 }
 
 func TestBudgetFollowsTheMemoryLimit(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	for _, kind := range bothKinds {
 		t.Run(kind, func(t *testing.T) {
 			defer debug.SetMemoryLimit(setBudgetOfOnePercent(10 << 20))

@@ -465,6 +465,7 @@ func TestMissingFilesLoseNothing(t *testing.T) {
 // A running node detects corruption in its replicas. It keeps running and restores them from the other
 // nodes.
 func TestCorruptReplicasAreReplaced(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -531,6 +532,7 @@ func TestBrokenLinkBetweenReplicas(t *testing.T) {
 
 // GetMany returns every entry, even while replica nodes die and restart.
 func TestGetManyOmitsNothingWhileNodesDie(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 4)
@@ -650,7 +652,7 @@ func TestPartitionsMoveBetweenDisks(t *testing.T) {
 // Before a partition moves, its replicas are sealed: each writes a file to record that it has stopped.
 // While a replica cannot write that file, the partition does not move and keeps its entries.
 func TestPartitionStaysWhileItCannotBeSealed(t *testing.T) {
-	testtier.Standard(t)
+	longUnlessRace(t)
 	t.Parallel()
 	dir := t.TempDir()
 	c := imdgotest.NewCluster(t, 3, imdgotest.WithLoopback(), imdgotest.WithDataDirs(dir),

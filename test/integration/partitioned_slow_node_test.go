@@ -212,6 +212,7 @@ func TestSlowNodeWhilePartitionsMove(t *testing.T) {
 }
 
 func TestUniformLatencyMarksNoNodeSlow(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newSlowNodeCluster(t, 4, false)

@@ -124,6 +124,7 @@ func TestRecoverKeepsPartitions(t *testing.T) {
 // A process is killed right after Recover. The next process on its data directory keeps the same
 // partitions.
 func TestProcessDiesRightAfterRecover(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -345,7 +346,7 @@ func (f writerFunc) Write(p []byte) (int, error) { f(p); return len(p), nil }
 // Half of the voters give up on the others. The node that recovers is isolated at that moment, so the consent of its
 // peer expires, and the old cluster continues.
 func TestSplitBrainAfterAutomaticRecoveryMerges(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 0, append(opts,

@@ -414,6 +414,7 @@ func TestReceiverIsKilledDuringSnapshotTransfer(t *testing.T) {
 // entries since the receiver's old state. Raft would send those entries, but the receiver has dropped that
 // state.
 func TestNewLeaderWithALongerLogSendsASnapshot(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		before int // how many times all values are written before the receiver is isolated

@@ -18,6 +18,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // setTo returns an update function that ignores the old value.
@@ -311,6 +312,7 @@ var incrementSpecs = []spec{
 // Ten successive leaders are isolated while all nodes increment. An operation that is resent to a new
 // leader must not count twice, and an update with an unknown outcome must not be retried.
 func TestCountersSurviveLeaderChanges(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "leader changes", func(t *testing.T, s *fixture) {
 		s.start(t)

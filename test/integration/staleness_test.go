@@ -325,6 +325,7 @@ func TestInvalidationThatNeverArrives(t *testing.T) {
 }
 
 func TestInvalidationThatMissesAReader(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	playStories(t, map[string]priceStory{
 		"an isolated reader": {isCommon: true, play: func(s *priceService) {
@@ -376,6 +377,7 @@ func TestInvalidationThatMissesAReader(t *testing.T) {
 }
 
 func TestInvalidationThatTheClusterForgets(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	// loseMajority leaves one survivor, which has missed a committed invalidation.
 	loseMajority := func(s *priceService) (dead, survivor string, loss time.Time) {
@@ -450,6 +452,7 @@ func TestInvalidationThatTheClusterForgets(t *testing.T) {
 }
 
 func TestOrdinaryEventsCauseNoReload(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	rollingRestart := func(s *priceService) {
 		s.age()

@@ -36,6 +36,7 @@ func openOrders(t *testing.T, c *imdgo.Cache, opts ...imdgo.MapOption) *imdgo.Pa
 }
 
 func TestStructKeysSurviveARestart(t *testing.T) {
+	longUnlessRace(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()))

@@ -236,7 +236,7 @@ func TestMapsWithAndWithoutTagsFuncShareDecodedValues(t *testing.T) {
 }
 
 func TestReleaseThatAddsTagsFuncCanInvalidateWhatItReads(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "rolling deployment", func(t *testing.T, s *fixture) {
 		s.start(t)
@@ -261,7 +261,7 @@ func TestReleaseThatAddsTagsFuncCanInvalidateWhatItReads(t *testing.T) {
 }
 
 func TestMarksAndTagsSurviveFullRestart(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "data directories", func(t *testing.T, s *fixture) {
 		s.start(t, imdgotest.WithDataDirs(t.TempDir()))

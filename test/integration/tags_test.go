@@ -205,7 +205,7 @@ func TestInvalidTagsAreRejected(t *testing.T) {
 // With 5 ms per message, a load that takes 40 ms is stored after 80 ms. Each round invalidates the tag a
 // millisecond later than the previous one, to cover every step in between.
 func TestTagInvalidatedAtEachStepOfALoad(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	for name, opts := range map[string][]imdgo.MapOption{
 		"load":    {tagsFromKey},
@@ -265,7 +265,7 @@ func (r *versionedRow) loader(d time.Duration) func(context.Context, string) (in
 }
 
 func TestTagInvalidatedAcrossALeaderChange(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	for _, when := range []string{"before", "during", "after"} {
 		runOnAllNodes(t, when, func(t *testing.T, s *fixture, m [3]mapOf[int]) {
@@ -552,7 +552,7 @@ func TestStartingNodeInvalidatesPartitionsThatItDoesNotKnowYet(t *testing.T) {
 }
 
 func TestDeadPartitionDoesNotRepeatTheInvalidationOfAStartingNode(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 6)

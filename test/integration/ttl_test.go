@@ -348,7 +348,7 @@ func TestManyEntriesExpireTogether(t *testing.T) {
 // The links are slow, so the leaders take a while to remove the expired entries. Writes that need their
 // memory in the meantime must not evict a live entry, and the rest must still be removed.
 func TestPacedExpiryEvictsNoLiveEntry(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "full map", func(t *testing.T, s *fixture) {
 		const expiring, live = 20_000, 1000

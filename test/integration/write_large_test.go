@@ -93,7 +93,7 @@ func (n throttledBothWays) Dial(ctx context.Context, addr string) (net.Conn, err
 // All nodes receive at 100 kB/s, so a write is in transit for longer than any timeout in Raft, the failure
 // detector or the forwarding queue.
 func TestLargeWriteOnSlowLinks(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "causes no election and no suspicion", func(t *testing.T, s *fixture) {
 		s.Cluster = imdgotest.NewCluster(t, 3, imdgotest.WithManualStart(),
