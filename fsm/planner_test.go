@@ -439,6 +439,7 @@ func TestNewLeaderKeepsPopularMap(t *testing.T) {
 
 // A map is warmed up and never written again. It is first read a while later.
 func TestWarmedMapOutlivesUnreadMap(t *testing.T) {
+	testtier.Long(t)
 	eachShop(t, func(t *testing.T, s *shop) {
 		const products = shopEntries / 2
 		writeReceipts := func(n int) {

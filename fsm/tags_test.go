@@ -11,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/store"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 func tagsOf(names ...string) command.Tags { return command.NewTags(names) }
@@ -124,7 +125,7 @@ func TestTagsMatchModel(t *testing.T) {
 		_, v := r.Table(id[:1]).Lookup(0, id[2:])
 		return v
 	}
-	for now := range int64(10_000) {
+	for now := range testtier.Pick[int64](2_500, 10_000) {
 		r.apply(now, nil)
 		if model.step(r, random, now) {
 			model.remove(func(id string, _ []string) bool { return valueOf(id) == nil })

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 const (
@@ -264,7 +265,7 @@ func matchModel(t *testing.T, bits int) {
 	}
 	randomTag := func() string { return strconv.Itoa(random.IntN(1 + random.IntN(300))) }
 	blocks, expirations := 0, 0
-	for step := range 15_000 {
+	for step := range testtier.Pick(5_000, 15_000) {
 		which, key := random.IntN(len(maps)), strconv.Itoa(random.IntN(400))
 		m, list := maps[which], &models[which]
 		at := list.find(key)

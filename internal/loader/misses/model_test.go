@@ -74,6 +74,9 @@ func TestModel(t *testing.T) {
 		{"write-throughs that revert a row during a reload", writesThrough | reverts | inDoubt, twoNodes, endsStale},
 	} {
 		t.Run(test.name, func(t *testing.T) {
+			if test.want != neverStale {
+				testtier.Long(t)
+			}
 			m := model{scenario: test.scenario, bound: test.bound}
 			if test.want != endsStale {
 				m.bound = testtier.Pick(m.bound, full)
@@ -96,7 +99,7 @@ const (
 )
 
 func TestModelNeedsEveryRule(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	for _, m := range []model{
 		{mutation: newestPosition, scenario: unmatched, bound: twoNodes},
 		{mutation: expiryCloses, scenario: unmatched, bound: timed},

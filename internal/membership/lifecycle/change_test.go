@@ -26,6 +26,9 @@ func TestInterruptedChange(t *testing.T) {
 	for _, setup := range testtier.Pick(setups[:1], setups) {
 		for name, change := range changes {
 			t.Run(setup+", "+name, func(t *testing.T) {
+				if name != "demote b" {
+					testtier.Long(t)
+				}
 				t.Parallel()
 				voters := strings.Fields(setup)[0]
 				start := origin(t, fmt.Sprintf("new seeds=%s; cluster %sxy", setup, voters))

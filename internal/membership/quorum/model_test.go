@@ -293,7 +293,7 @@ func TestClusterStaysOneAndHeals(t *testing.T) {
 		{seeds: 2, nonSeeds: 1, maxVoters: 5, crashes: unlimited, leaves: unlimited},
 		{seeds: 4, maxVoters: 3, crashes: 2, partitions: 1},
 	}
-	if !testing.Short() {
+	if testtier.IsLong() {
 		scopes = append(scopes, []scope{
 			{seeds: 3, nonSeeds: 1, maxVoters: 5, crashes: 2, partitions: 1},
 			{seeds: 4, maxVoters: 5, crashes: unlimited, partitions: 1, atomicDelivery: true},

@@ -204,7 +204,7 @@ func TestGetLogDuringReplacement(t *testing.T) {
 			}
 		})
 	}
-	for range 50 {
+	for range testtier.Pick(10, 50) {
 		if err := errors.Join(d.DeleteRange(2, 2), d.StoreLog(entry(2, 100))); err != nil {
 			t.Fatal(err)
 		}
