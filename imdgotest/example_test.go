@@ -65,7 +65,7 @@ func ExampleNet_LimitBandwidth() {
 	t := new(exampleT) // in a real test, use its *testing.T
 	defer t.cleanup()
 
-	c := imdgotest.NewCluster(t, 2)
+	c := imdgotest.NewCluster(t, 3)
 	leader := c.Leader()
 	c.Net().LimitBandwidth(leader.Name, 1_000_000, 0)
 	start := time.Now()
@@ -76,12 +76,12 @@ func ExampleNet_LimitBandwidth() {
 	// Output: true
 }
 
-// The leader sends each value to its follower.
+// The leader sends each value to its followers.
 func ExampleNet_Traffic() {
 	t := new(exampleT) // in a real test, use its *testing.T
 	defer t.cleanup()
 
-	c := imdgotest.NewCluster(t, 2)
+	c := imdgotest.NewCluster(t, 3)
 	leader := c.Leader()
 	before := c.Net().Traffic(leader.Name)
 	if err := leader.Cache.Set("image", make([]byte, 50_000)); err != nil {
