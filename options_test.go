@@ -340,6 +340,7 @@ func TestOpenMapRejectsInvalidOptionsAndTypes(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
+	// All pointer types share one compiled copy of Map.
 	type hidden struct {
 		Name   string
 		secret int
@@ -370,11 +371,11 @@ func TestOpenMapRejectsInvalidOptionsAndTypes(t *testing.T) {
 		{"consistency 0", open(imdgo.Consistency(0)), "0"},
 		{"unknown consistency", open(imdgo.Consistency(9)), "9"},
 		{"long name", second(imdgo.OpenMap[string, int](c, long)), long[:20]},
-		{"unexported field", second(imdgo.OpenMap[string, hidden](c, "refused")), "secret"},
-		{"channel", second(imdgo.OpenMap[string, withChannel](c, "refused")), "Signal"},
-		{"function", second(imdgo.OpenMap[string, withFunction](c, "refused")), "Back"},
-		{"interface with methods", second(imdgo.OpenMap[string, withInterface](c, "refused")), "Any"},
-		{"unexported field of a nested type", second(imdgo.OpenMap[string, nested](c, "refused")), "secret"},
+		{"unexported field", second(imdgo.OpenMap[string, *hidden](c, "refused")), "secret"},
+		{"channel", second(imdgo.OpenMap[string, *withChannel](c, "refused")), "Signal"},
+		{"function", second(imdgo.OpenMap[string, *withFunction](c, "refused")), "Back"},
+		{"interface with methods", second(imdgo.OpenMap[string, *withInterface](c, "refused")), "Any"},
+		{"unexported field of a nested type", second(imdgo.OpenMap[string, *nested](c, "refused")), "secret"},
 	} {
 		if !errors.Is(test.err, imdgo.ErrInvalid) || !strings.Contains(test.err.Error(), test.quote) {
 			t.Errorf("%s: got error %v, want ErrInvalid that names %s", test.name, test.err, test.quote)

@@ -58,7 +58,7 @@ func TestResidentChild(t *testing.T) {
 	var written, allowed atomic.Int64
 	var writing sync.WaitGroup
 	for i := range 16 {
-		m, err := imdgo.OpenMap[uint64, []byte](c, fmt.Sprint("m", i%3))
+		m, err := imdgo.OpenMap[int, []byte](c, fmt.Sprint("m", i%3))
 		ok(t, err)
 		random := rand.New(rand.NewPCG(uint64(os.Getpid()), uint64(i)))
 		writing.Go(func() { writeMixed(t, ctx, m, random, &written, &allowed) })
@@ -76,7 +76,7 @@ func TestResidentChild(t *testing.T) {
 	<-ended
 }
 
-func writeMixed(t *testing.T, ctx context.Context, m *imdgo.Map[uint64, []byte], random *rand.Rand, written,
+func writeMixed(t *testing.T, ctx context.Context, m *imdgo.Map[int, []byte], random *rand.Rand, written,
 	allowed *atomic.Int64) {
 	for ctx.Err() == nil {
 		for written.Load() > allowed.Load() && ctx.Err() == nil {
@@ -86,7 +86,7 @@ func writeMixed(t *testing.T, ctx context.Context, m *imdgo.Map[uint64, []byte],
 		if random.IntN(200) == 0 {
 			value = make([]byte, 1<<20-16)
 		}
-		if err := m.Set(ctx, random.Uint64()%1_000_000, value, imdgo.TTL(time.Hour)); err != nil && ctx.Err() == nil {
+		if err := m.Set(ctx, random.IntN(1_000_000), value, imdgo.TTL(time.Hour)); err != nil && ctx.Err() == nil {
 			t.Error(err)
 			return
 		}
