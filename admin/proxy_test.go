@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/testutil/testproxy"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // roundTrip delivers a test client's request to its handler. useNginx replaces it.
@@ -25,6 +26,7 @@ var roundTrip = func(h http.Handler, r *http.Request) *httptest.ResponseRecorder
 // This reruns the client tests behind nginx. It omits TestAnyKeyWorksInPath, because nginx unescapes paths;
 // TestAnyKeyWorksInBody covers those keys.
 func TestThroughNginx(t *testing.T) {
+	testtier.Long(t)
 	useNginx(t)
 	for _, test := range []func(*testing.T){
 		TestEntryLifecycle, TestOnlyProgramsWriteStructuredValues, TestPaginationCoversAllEntries,

@@ -184,6 +184,7 @@ func TestUnboundedStdin(t *testing.T) {
 }
 
 func TestThroughNginx(t *testing.T) { // see serve
+	testtier.Long(t)
 	t.Run("data", TestDataCommands)
 	t.Run("tags", TestInvalidate)
 	t.Run("bytes", TestValuesRoundTrip)
