@@ -43,4 +43,6 @@ jobs:
       - name: install PostgreSQL # the tests start their own server
         if: matrix.name == 'long tests'
         run: ls /usr/lib/postgresql/*/bin/initdb || { sudo apt-get update && sudo apt-get install -y postgresql; }
+      - run: sudo .ci/install-promtool
+        if: matrix.name == 'long tests'
       - run: ${{ matrix.command }}

@@ -26,7 +26,7 @@ jobs:
           - test-386
           - checkptr
           - test/catalog
-          - test/otel test/prometheus test/system/docs
+          - test/otel test/prometheus test/system/alerts test/system/docs
     steps:
       - uses: actions/checkout@v5
         with:
@@ -39,4 +39,6 @@ jobs:
       - name: install PostgreSQL # the tests start their own server
         if: matrix.targets == 'test/catalog'
         run: ls /usr/lib/postgresql/*/bin/initdb || { sudo apt-get update && sudo apt-get install -y postgresql; }
+      - run: sudo .ci/install-promtool
+        if: contains(matrix.targets, 'alerts')
       - run: make ${{ matrix.targets }}

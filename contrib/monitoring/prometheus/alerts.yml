@@ -56,7 +56,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} members of the imdgo cluster of {{ $labels.job }} are unreachable."
+          summary: The imdgo cluster of {{ $labels.job }} cannot reach {{ $value }} of its members.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#member_unreachable
 
       # The leader removes a dead member, which is then no longer unreachable. DNS seeds do not tell how

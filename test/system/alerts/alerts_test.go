@@ -1,14 +1,16 @@
 // Package alerts checks the alerts and the dashboard in contrib/monitoring against the metrics of a
-// cache.
+// cache, and runs the tests of the alerts.
 package alerts
 
 import (
 	"context"
 	"encoding/json"
 	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
+	"github.com/prometheus/prometheus/model/labels"
 	"github.com/prometheus/prometheus/promql/parser"
 	"go.yaml.in/yaml/v3"
 
@@ -19,9 +21,11 @@ import (
 const (
 	root       = "../../.."
 	monitoring = root + "/contrib/monitoring"
+	ruleTests  = monitoring + "/prometheus/alerts_test.yml"
 )
 
-// metrics returns the names of all metrics, including the series of histograms.
+// metrics returns the names of all metrics, including the series of histograms, and the result of labeled for each
+// of their labels.
 func metrics(t *testing.T) map[string]bool {
 	t.Helper()
 	cache, err := imdgo.New(imdgo.WithDataDir(t.TempDir()))
@@ -45,11 +49,18 @@ func metrics(t *testing.T) map[string]bool {
 		if m.Type == monitor.Histogram {
 			known[m.Name+"_bucket"], known[m.Name+"_count"], known[m.Name+"_sum"] = true, true, true
 		}
+		for _, sample := range m.Samples {
+			for _, label := range sample.Labels {
+				known[labeled(m.Name, label.Name, label.Value)] = true
+			}
+		}
 	}
 	return known
 }
 
-// check checks that an expression is valid, and that all of its metrics exist.
+func labeled(metric, label, value string) string { return metric + "{" + label + "=" + value + "}" }
+
+// check checks that an expression is valid, and that the metrics and the label values that it selects exist.
 func check(t *testing.T, known map[string]bool, where, expression string) {
 	t.Helper()
 	expression = strings.NewReplacer("$__rate_interval", "5m", "$job", "shop").Replace(expression)
@@ -59,8 +70,18 @@ func check(t *testing.T, known map[string]bool, where, expression string) {
 		return
 	}
 	parser.Inspect(e, func(n parser.Node, _ []parser.Node) error {
-		if s, ok := n.(*parser.VectorSelector); ok && !known[s.Name] {
+		s, ok := n.(*parser.VectorSelector)
+		if !ok {
+			return nil
+		}
+		if !known[s.Name] {
 			t.Errorf("%s: unknown metric %s", where, s.Name)
+		}
+		for _, m := range s.LabelMatchers {
+			isExported := m.Name != "__name__" && m.Name != "job"
+			if isExported && m.Type == labels.MatchEqual && !known[labeled(s.Name, m.Name, m.Value)] {
+				t.Errorf("%s: %s has no label %s", where, s.Name, m)
+			}
 		}
 		return nil
 	})
@@ -75,24 +96,70 @@ func read(t *testing.T, path string) []byte {
 	return b
 }
 
-func TestAlertsNameMetricsThatExist(t *testing.T) {
-	var file struct {
-		Groups []struct {
-			Rules []struct {
-				Alert, Expr string
-				Annotations map[string]string
-			}
-		}
-	}
+type rule struct {
+	Alert, Expr string
+	Annotations map[string]string
+}
+
+func readRules(t *testing.T) []rule {
+	t.Helper()
+	var file struct{ Groups []struct{ Rules []rule } }
 	if err := yaml.Unmarshal(read(t, monitoring+"/prometheus/alerts.yml"), &file); err != nil {
 		t.Fatal(err)
 	}
-	known, guide := metrics(t), string(read(t, root+"/docs/monitoring.md"))
 	rules := file.Groups[0].Rules
 	if len(rules) < 8 {
 		t.Errorf("got %d alerts, want at least 8", len(rules))
 	}
-	for _, r := range rules {
+	return rules
+}
+
+func TestAlertsPassTheirTests(t *testing.T) {
+	promtool, err := exec.LookPath("promtool")
+	if err != nil && os.Getenv("CI") != "" {
+		t.Fatal(err)
+	}
+	if err != nil {
+		t.Skip("there is no promtool: run .ci/install-promtool")
+	}
+	out, err := exec.CommandContext(t.Context(), promtool, "test", "rules", ruleTests).CombinedOutput()
+	if err != nil {
+		t.Errorf("promtool: %v\n%s", err, out)
+	}
+}
+
+func TestEveryAlertHasAFiringAndASilentCase(t *testing.T) {
+	var file struct {
+		Tests []struct {
+			Cases []struct {
+				Alert  string `yaml:"alertname"`
+				Firing []any  `yaml:"exp_alerts"`
+			} `yaml:"alert_rule_test"`
+		}
+	}
+	if err := yaml.Unmarshal(read(t, ruleTests), &file); err != nil {
+		t.Fatal(err)
+	}
+	firing, silent := make(map[string]int), make(map[string]int)
+	for _, test := range file.Tests {
+		for _, c := range test.Cases {
+			if len(c.Firing) > 0 {
+				firing[c.Alert]++
+			} else {
+				silent[c.Alert]++
+			}
+		}
+	}
+	for _, r := range readRules(t) {
+		if firing[r.Alert] == 0 || silent[r.Alert] == 0 {
+			t.Errorf("%s has %d firing and %d silent cases, want both", r.Alert, firing[r.Alert], silent[r.Alert])
+		}
+	}
+}
+
+func TestAlertsNameMetricsThatExist(t *testing.T) {
+	known, guide := metrics(t), string(read(t, root+"/docs/monitoring.md"))
+	for _, r := range readRules(t) {
 		check(t, known, r.Alert, r.Expr)
 		_, anchor, _ := strings.Cut(r.Annotations["runbook_url"], "monitoring.md#")
 		anchor = strings.ReplaceAll(anchor, "{{ $labels.name }}", "split_brain")
