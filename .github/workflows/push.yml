@@ -28,10 +28,10 @@ jobs:
           - test/catalog
           - test/otel test/prometheus test/system/alerts test/system/docs
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # apidiff needs the tags
-      - uses: actions/setup-go@v6
+      - uses: actions/setup-go@v7
         with:
           go-version: "1.26"
           check-latest: true
