@@ -188,3 +188,36 @@ func TestNumbersUpdatesDocuments(t *testing.T) {
 		}
 	}
 }
+
+// No number in the documents was edited by hand, or is left from another run.
+func TestDocumentsShowTheCommittedNumbers(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "bench")
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	committed := make(map[string]string)
+	for _, path := range []string{numbersJSON, projectReadme, benchReadme, numbersSVG} {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		committed[path] = string(text)
+		if err := os.WriteFile(filepath.Join(dir, path), text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Chdir(dir)
+	var out bytes.Buffer
+	if code := run([]string{"-numbers", "-from", numbersJSON}, &out, &out); code != exitOK {
+		t.Fatalf("exit code %d:\n%s", code, &out)
+	}
+	for path, want := range committed {
+		got, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if string(got) != want {
+			t.Errorf("%s is outdated: run go run . -numbers -from %s", path, numbersJSON)
+		}
+	}
+}

@@ -228,3 +228,57 @@ func TestWritesWaitForTheFirstLeader(t *testing.T) {
 		writing.Wait()
 	})
 }
+
+// Writes on the survivor block for 3 to 7 s, and then fail immediately. The cluster recovers when the others restart.
+func TestSurvivorOfALostQuorum(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for name, test := range map[string]struct {
+		nodes                  int
+		leads, silent, durable bool
+		want                   any // the entry after the recovery
+	}{
+		"the leader of three":     {nodes: 3, leads: true},
+		"a follower of three":     {nodes: 3},
+		"two machines are lost":   {nodes: 3, silent: true},
+		"three, with directories": {nodes: 3, durable: true, want: "v"},
+		"one of two":              {nodes: 2, want: "v"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var opts []imdgotest.Option
+			if test.durable {
+				opts = append(opts, imdgotest.WithDataDirs(t.TempDir()))
+			}
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, test.nodes, opts...)
+				others := c.Followers()
+				survivor := c.Leader()
+				if !test.leads {
+					survivor, others[0] = others[0], survivor
+				}
+				ok(t, survivor.Cache.Set("k", "v"))
+				if test.silent {
+					c.Isolate(survivor.Name)
+				}
+				for _, n := range others {
+					c.Kill(n.Name)
+				}
+
+				start := time.Now()
+				err := survivor.Cache.Set("first", "v")
+				if took := time.Since(start); err == nil || took < 3*time.Second || took > 7*time.Second {
+					t.Errorf("the first write returned %v after %v, want an error after 3 to 7 s", err, took)
+				}
+				wantFasterThan(t, 0, func() { wantErr(t, survivor.Cache.Set("second", "v"), imdgo.ErrNoLeader) })
+				wantGet(t, "k", "v", survivor)
+
+				c.Heal()
+				for _, n := range others {
+					c.Start(n.Name)
+				}
+				c.WaitReady()
+				wantGet(t, "k", test.want, c.Nodes()...)
+			})
+		})
+	}
+}

@@ -220,6 +220,10 @@ func TestShadowIsReloaded(t *testing.T) {
 func TestRevalidation(t *testing.T) {
 	t.Parallel()
 	playStories(t, map[string]priceStory{
+		"needs the database after a minute": {cache: allPartitions, play: func(s *priceService) {
+			node := s.isolateFor(stalenessBound)
+			wantResults(s.t, s.get(ctx, node, "0", 0, errDatabaseDown), result(0, errDatabaseDown))
+		}},
 		"extends no TTL": {
 			cache:   allPartitions,
 			options: []imdgo.MapOption{imdgo.TTL(80 * time.Second)},

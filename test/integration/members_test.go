@@ -197,6 +197,32 @@ func TestSuspendedLeaderRemovesNoMember(t *testing.T) {
 	})
 }
 
+// Three of seven members are no majority, but they are a quorum of the five voters.
+func TestWritesWaitOnlyForFiveVoters(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 7)
+		time.Sleep(5 * time.Second)
+		leader := c.Leader()
+		if got := countVoters(leader); got != 5 {
+			t.Fatalf("%d voters, want 5", got)
+		}
+		quorum := []string{leader.Name}
+		var others []string
+		for _, n := range c.Nodes() {
+			if len(quorum) < 3 && n.Cache.Stats().Role == monitor.RoleFollower {
+				quorum = append(quorum, n.Name)
+			} else if n.Name != leader.Name {
+				others = append(others, n.Name)
+			}
+		}
+		c.Partition(quorum, others)
+		wantFasterThan(t, 0, func() { ok(t, leader.Cache.Set("k", "v")) })
+		c.Heal()
+	})
+}
+
 func TestNodesBeyondMaxVotersAreNonVoters(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

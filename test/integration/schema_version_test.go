@@ -6,6 +6,7 @@ import (
 	"iter"
 	"log/slog"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // These are the types that two releases of a program store in the same map.
@@ -436,6 +438,50 @@ func wantOwnLoad(t *testing.T, s *fixture, opts ...imdgo.MapOption) {
 	})
 	time.Sleep(queryTime)
 	wantFasterThan(t, queryTime, func() { wantLoad(t, next, "k", loadsValue(7, nil), 7) })
+}
+
+// The README and docs/deploying.md quote the result.
+func TestChangedTypeGetsThreePercentOfAFullCache(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const budget, size = 40 << 20, 10_000
+		cache := newSingleNode(t, imdgo.WithMemoryBytes(budget))
+		old := open[string, []byte](t, cache, "m", imdgo.SchemaVersion(1))
+		next := open[string, []byte](t, cache, "m", imdgo.SchemaVersion(2))
+		for _, key := range manyKeys("", budget/size) {
+			ok(t, old.Set(ctx, key, make([]byte, size)))
+		}
+		time.Sleep(time.Second) // until both have registered their schema versions
+
+		queries := 0
+		isHit := func(key string) bool {
+			before := queries
+			_, err := next.GetOrLoad(ctx, key, func(context.Context, string) ([]byte, error) {
+				queries++
+				return make([]byte, size), nil
+			})
+			ok(t, err)
+			return queries == before
+		}
+		var keys []string
+		for key := range old.All() {
+			keys = append(keys, key)
+		}
+		for _, key := range keys {
+			isHit(key)
+		}
+		held := 0
+		for _, key := range slices.Backward(keys) { // the first miss evicts a value that has yet to be counted
+			if !isHit(key) {
+				break
+			}
+			held += size
+		}
+		if percent := 100 * float64(held) / budget; percent < 2.5 || percent > 4 {
+			t.Errorf("the new release holds %.1f %% of the budget, want about 3 %%", percent)
+		}
+	})
 }
 
 func TestShadowsAreFreedWhenTheirEntriesAreGone(t *testing.T) {

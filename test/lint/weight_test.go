@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -113,5 +114,32 @@ func TestBinaryDoesNotGrow(t *testing.T) {
 	t.Logf("imdgo adds %.1f MB", growth/1e6)
 	if growth > maxGrowth {
 		t.Errorf("the maximum is %.1f MB", maxGrowth/1e6)
+	}
+}
+
+// Until a release is tagged, the README installs imdgo from a clone.
+func TestInstallCommandsOfTheReadme(t *testing.T) {
+	testtier.Long(t)
+	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	commands := regexp.MustCompile("```sh\n(go mod edit[^`]+)```").FindSubmatch(readme)
+	if commands == nil {
+		t.Fatal("the README has no such commands: if a release is tagged, delete this test")
+	}
+	checkout, err := filepath.Abs(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	if err := os.Symlink(checkout, filepath.Join(dir, "imdgo")); err != nil {
+		t.Fatal(err)
+	}
+	script := "mkdir service && cd service && go mod init service\n" + string(commands[1]) + "go list -deps " + module
+	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=", "GOWORK=off")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
 	}
 }
