@@ -15,7 +15,7 @@ require (
 	github.com/shopspring/decimal v1.6.0
 	golang.org/x/oauth2 v0.38.0
 	google.golang.org/protobuf v1.36.12
-	gorm.io/datatypes v1.2.4
+	gorm.io/datatypes v1.2.7
 	gorm.io/gorm v1.31.2
 )
 
