@@ -146,6 +146,17 @@ func TestOnlyValueImportsMessagePack(t *testing.T) {
 	}
 }
 
+// TestProgramsMayUseAnyGoMetrics checks that no dependency imports hashicorp/go-metrics. Version 0.7.0 of that
+// module has removed a package, so requiring either side of it breaks programs with libraries that need the other.
+func TestProgramsMayUseAnyGoMetrics(t *testing.T) {
+	all, _ := listPackages(t)
+	for importPath := range all {
+		if strings.HasPrefix(importPath, "github.com/hashicorp/go-metrics") {
+			t.Errorf("imdgo links %s: see docs/design/libraries.md", importPath)
+		}
+	}
+}
+
 // TestProgramsContainNoTestClusters checks that no package imports imdgotest.
 func TestProgramsContainNoTestClusters(t *testing.T) {
 	_, ours := listPackages(t)
