@@ -106,7 +106,7 @@ func (w *world) survivesCrashes(before, after []transport.NodeID) error {
 
 // resumes waits until all running nodes follow one leader, which must have the given writes.
 func (w *world) resumes(writes uint64) error {
-	for range 2 * time.Minute / time.Second {
+	for range maxHealing / time.Second {
 		w.run(time.Second)
 		if done, err := w.hasResumed(w.node(w.node("y").leader.Name()), writes); done || err != nil {
 			return err

@@ -179,12 +179,15 @@ func explore(t *testing.T, start *world, depth int) (states int, err error) {
 	return len(seen), nil
 }
 
+// maxHealing is how long a cluster may take to resume writes once its nodes can reach each other.
+const maxHealing = time.Minute
+
 // converge heals the network, and runs a fair schedule until all nodes are active in one cluster. It stops early in
 // a state that is known to lead there.
 func (w *world) converge(h *hasher, known map[uint64]bool) error {
 	w.cuts = nil
 	var visited []uint64
-	for range 2 * time.Minute / time.Second {
+	for range maxHealing / time.Second {
 		w.run(time.Second)
 		if err := w.check(); err != nil {
 			return fmt.Errorf("heal; wait: %w", err)
@@ -197,7 +200,7 @@ func (w *world) converge(h *hasher, known map[uint64]bool) error {
 			return nil
 		}
 	}
-	return errors.New("heal; wait 2m: no progress")
+	return errors.New("heal; wait 1m: no progress")
 }
 
 func (w *world) isSettled() bool {
@@ -217,41 +220,71 @@ type history struct {
 	acknowledged uint64             // the committed writes, except those whose loss is excused
 	voters       int                // the number of voters at the last commit or recovery
 	intact       []transport.NodeID // those of them that have not crashed
+	onlyCopy     transport.NodeID   // the node that has recovered, until its cluster commits
 	listed       []transport.NodeID // the nodes that an initial configuration has listed on the strength of a promise
 	violation    error
 }
 
 func (w *world) noteCommit(l *node) {
 	w.acknowledged |= l.log.writes
+	w.onlyCopy = ""
 	w.noteVoters(l)
 }
 
-// noteVoters records the voters that the acknowledged writes depend on. An initial voter is intact only once it has
-// entered the cluster; see testdata/initial_voters.txt.
+func (w *world) noteRecovery(n *node) {
+	w.onlyCopy = n.ID
+	w.noteVoters(n)
+}
+
+// noteVoters records the voters that the acknowledged writes depend on. An initial voter may have yet to start.
 func (w *world) noteVoters(l *node) {
 	w.voters = len(l.log.voters)
 	w.intact = slices.DeleteFunc(slices.Clone(l.log.voters), func(id transport.NodeID) bool {
 		n := w.node(id.Name())
-		return n.ID != id || n.cluster != l.cluster
+		return n.ID != id && n.machine.Status().Reserved != id.Incarnation()
 	})
 }
 
-// noteCrash excuses the loss of all writes once a majority of the voters has lost its data.
+// The next three functions hold the only excuses for a lost write. docs/design/failures.md states each of them.
+
+// noteCrash excuses the loss of all writes once a majority of the voters has lost its data, or if a node stops during
+// its recovery.
 func (w *world) noteCrash(n *node) {
 	w.intact = slices.DeleteFunc(slices.Clone(w.intact), func(id transport.NodeID) bool {
 		return id.Name() == n.ID.Name()
 	})
-	if w.voters-len(w.intact) >= quorum.Majority(w.voters) {
+	if w.voters-len(w.intact) >= quorum.Majority(w.voters) || n.ID == w.onlyCopy {
 		w.acknowledged = 0
 	}
 }
 
-// noteFreshStart excuses it if half of the voters have lost their data, and a network partition hides a survivor from
-// the node that bootstraps, or that abandons the cluster.
-func (w *world) noteFreshStart(n *node) {
-	if n.missedPeer && 2*len(w.intact) <= w.voters {
+// noteBootstrap excuses it if half of the voters have lost their data, and the bootstrapper reaches no survivor.
+func (w *world) noteBootstrap(n *node) {
+	if 2*len(w.intact) <= w.voters && w.countMissed(n) == len(w.intact) {
 		w.acknowledged = 0
 	}
+}
+
+// noteRestart excuses it if half of the voters have lost their data, and n abandons the cluster after it has waited
+// for an unreachable survivor. An initial voter that gives up before it has received any entries counts as crashed; see
+// testdata/initial_voters.txt.
+func (w *world) noteRestart(n *node, reason error) {
+	_, abandons := reason.(LossError)
+	hasWaited := w.now.Sub(n.machine.leaderlessSince) >= 30*time.Second
+	switch {
+	case abandons && hasWaited && 2*len(w.intact) <= w.voters && w.countMissed(n) > 0:
+		w.acknowledged = 0
+	case n.log.last.Index == 0 && slices.Contains(w.intact, n.ID):
+		w.noteCrash(n)
+	}
+}
+
+// countMissed returns how many intact voters the last poll of n found silent.
+func (w *world) countMissed(n *node) (count int) {
+	for _, id := range w.intact {
+		count += strings.Count(n.missed, id.Name())
+	}
+	return count
 }
 
 // notePromises checks that a node holds one promise at a time, by its consequence: no incarnation is in two initial

@@ -18,8 +18,8 @@ var histories = flag.Int("histories", 0, "the number of histories per setup in T
 
 // TestRandomChanges covers sequences of changes, which are too many for [TestInterruptedChange] to enumerate. Leaders
 // write and change the configuration, and each message reaches a random subset of the nodes. Then at most half of the
-// voters of every configuration crash, and the survivors may be unable to reach each other for up to 20 s. The cluster
-// must continue with all acknowledged writes.
+// voters crash, of the last committed configuration and of each later one. The survivors may be unable to reach each
+// other for up to 30 s. The cluster must continue with all acknowledged writes.
 func TestRandomChanges(t *testing.T) {
 	testtier.Standard(t)
 	count := *histories
@@ -54,7 +54,7 @@ func TestRandomChanges(t *testing.T) {
 type randomHistory struct {
 	*world
 	rand           *rand.Rand
-	configurations [][]transport.NodeID // the voters of each, committed or not
+	configurations [][]transport.NodeID // the voters of the last committed one, and of those since
 	steps          []string
 }
 
@@ -64,7 +64,9 @@ func (h *randomHistory) play() error {
 		if l := h.leader(); l != nil {
 			to := l.ID.Name() + h.subset(0.6)
 			h.logf("a write of %s reaches %s", l.ID.Name(), to)
-			if h.reachingOnly(l, to, h.write); l.leads() && h.rand.IntN(4) > 0 {
+			h.reachingOnly(l, to, h.write)
+			h.forgetConfigurations(l)
+			if l.leads() && h.rand.IntN(4) > 0 {
 				h.change(l, to)
 			}
 		}
@@ -145,9 +147,17 @@ func (h *randomHistory) change(l *node, to string) {
 		n.log, n.term, n.leader = l.log, l.term, ""
 	}
 	h.reachingOnly(l, to, h.replicate)
+	h.forgetConfigurations(l)
 	for i := range h.nodes { // a driver looks at the configuration in every round
 		n := &h.nodes[i]
 		n.machine.Step(h.now, h.observe(n, Tick{}))
+	}
+}
+
+// forgetConfigurations keeps only the configuration of l, if l has just committed its log.
+func (h *randomHistory) forgetConfigurations(l *node) {
+	if l.leads() {
+		h.configurations = [][]transport.NodeID{l.log.voters}
 	}
 }
 
@@ -178,7 +188,7 @@ func (h *randomHistory) partitionSurvivors(crashed string) {
 	if sides[0] == "" || sides[1] == "" {
 		return
 	}
-	turns := h.rand.IntN(int(20 * time.Second / randomTurn))
+	turns := h.rand.IntN(int(30 * time.Second / randomTurn))
 	h.logf("partition %s from %s for %v", sides[0], sides[1], time.Duration(turns)*randomTurn)
 	h.partition(sides[0], sides[1])
 	for range turns {
@@ -202,7 +212,7 @@ func (h *randomHistory) turn() {
 
 // converge waits until all nodes follow one leader, which must have the given writes.
 func (h *randomHistory) converge(writes uint64) error {
-	for range 2 * time.Minute / randomTurn {
+	for range maxHealing / randomTurn {
 		h.turn()
 		if done, err := h.hasResumed(h.node(h.nodes[0].leader.Name()), writes); done || err != nil {
 			return err

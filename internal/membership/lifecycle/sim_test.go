@@ -63,7 +63,7 @@ type node struct {
 
 	duplicateSeen time.Time
 	splitBrain    []transport.ClusterID
-	missedPeer    bool // its last poll found an address silent
+	missed        string // the addresses that its last poll found silent
 }
 
 // A fault is a condition of a node. It outlasts restarts.
@@ -247,7 +247,7 @@ func (w *world) perform(n *node, a Action) Event {
 	case Enter:
 		n.cluster = a.Cluster
 	case Bootstrap:
-		w.noteFreshStart(n)
+		w.noteBootstrap(n)
 		w.configure(n, a.Configuration)
 	case EnableVoting:
 		n.votingDisabled = false
@@ -291,9 +291,7 @@ func (w *world) perform(n *node, a Action) Event {
 	case ProbeLeader:
 		return LeaderProbed{Reachable: w.reachesLeader(n)}
 	case Restart:
-		if _, abandons := a.Reason.(LossError); abandons {
-			w.noteFreshStart(n)
-		}
+		w.noteRestart(n, a.Reason)
 		n.reincarnate(n.machine.Status().Reserved)
 		w.startMachine(n, &n.machine)
 	case Recover:
@@ -301,7 +299,7 @@ func (w *world) perform(n *node, a Action) Event {
 		n.reincarnate(a.Voters[0].Incarnation())
 		n.cluster, n.log, n.term, n.votingDisabled = a.Cluster, data, data.last.Term, true
 		w.configure(n, a.Configuration)
-		w.noteVoters(n)
+		w.noteRecovery(n)
 		w.startMachine(n, &n.machine)
 	}
 	return nil
@@ -311,7 +309,7 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 	p := Polled{Seeds: w.seedAddrs(n)}
 	addrs := slices.Concat(p.Seeds, also)
 	slices.Sort(addrs)
-	addrs, n.missedPeer = slices.Compact(addrs), false
+	addrs, n.missed = slices.Compact(addrs), ""
 	p.Responses = make([]Response, 0, len(addrs))
 	if n.dynamic {
 		p.Listing = make(quorum.Listing)
@@ -331,8 +329,9 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 			if r.Outcome = Taken; addr == n.ID.Name() {
 				continue
 			}
+		case outcome == Silent:
+			n.missed += addr
 		case to == nil:
-			n.missedPeer = n.missedPeer || outcome == Silent
 		case to.ID.Name() != addr && slices.Contains(names(n.log.members), addr):
 			if r.Outcome = Taken; members && !slices.Contains(addrs, to.ID.Name()) {
 				addrs = append(addrs, to.ID.Name())
