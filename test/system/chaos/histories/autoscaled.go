@@ -112,61 +112,20 @@ func (s *service) closePods(kept, deleted []*node) {
 	}
 }
 
-// isSettled reports whether all pods are ready in one cluster whose voters are reachable, and there has been no
-// recent exit, network partition or DNS fault.
-func (s *service) isSettled(pods []*node) bool {
-	now := time.Since(s.start)
+// isSettled reports whether all nodes are ready in one cluster whose voters are reachable, no process has just exited,
+// and the service is not healing from a network partition or a DNS fault.
+func (s *service) isSettled(nodes []*node) bool {
 	s.mu.Lock()
-	recentExit := len(s.exits) > 0 && s.exits[len(s.exits)-1] > now-maxLag
+	recentExit := s.lastStop > 0 && s.lastStop > time.Since(s.start)-maxLag
 	s.mu.Unlock()
 	clusters := map[string]bool{}
-	for _, n := range pods {
+	for _, n := range nodes {
 		cache := n.process()
-		if cache == nil || cache.Readable() != nil {
-			return false
-		}
-		if _, unreachable := votersOf(cache); unreachable > 0 {
+		if cache == nil || cache.Readable() != nil || n.viewOf(cache).unreachable > 0 {
 			return false
 		}
 		cluster, _ := incarnation(cache)
 		clusters[cluster] = true
 	}
-	return len(clusters) == 1 && !recentExit && !s.wasPartitioned(span{now, now})
-}
-
-// pollAge is how old a bootstrapper's view can be: its DNS response, its poll, and its requests for promises.
-const pollAge = 2450 * time.Millisecond
-
-// bootstrap describes the bootstrap of an autoscaled service.
-type bootstrap struct {
-	at                 time.Duration
-	participants, pods int // pods counts those that were running throughout pollAge
-}
-
-// recordBootstrapSize records how many nodes took part in a bootstrap.
-func (s *service) recordBootstrapSize(participants int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	b := bootstrap{at: time.Since(s.start), participants: participants}
-	for _, started := range s.runningPods {
-		if time.Since(started) >= pollAge {
-			b.pods++
-		}
-	}
-	s.bootstraps = append(s.bootstraps, b)
-}
-
-// checkDNSMajority returns a violation if a cluster was bootstrapped without a majority of the running pods, although
-// DNS worked. This is the condition that limits split brains during a network partition.
-func (s *service) checkDNSMajority() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, b := range s.bootstraps {
-		isRecent := func(d span) bool { return d.from <= b.at && b.at-maxLag <= d.to }
-		if 2*b.participants <= b.pods && !slices.ContainsFunc(s.dnsFaults, isRecent) {
-			return fmt.Sprintf("no DNS majority in %s: %d of at least %d pods bootstrapped at %.1f s", s.title(),
-				b.participants, b.pods, b.at.Seconds())
-		}
-	}
-	return ""
+	return len(clusters) == 1 && !recentExit && !s.isHealing(s.separators())
 }

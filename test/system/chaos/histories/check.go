@@ -1,7 +1,6 @@
 package histories
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -9,20 +8,20 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 )
 
 const (
 	// probeInterval is the time between the writes on each node that show whether its cluster is available.
 	probeInterval = time.Second
-	// maxMerge is how long a split brain may outlast a network partition.
-	maxMerge = time.Minute
-	// maxRecovery is how long the members may take to recover once all faults are repaired. If the seeds do
-	// not include all voters, awaitRecovery allows more, because the cluster first waits for voters that
-	// may be dead: for WithDeadMemberTimeout, or for the minute during which DNS responses are remembered.
+	// maxResume is how long the members may take to be ready once all faults are repaired, if their cluster has its
+	// quorum and no network partition has just ended. The first bootstrap may take as long.
+	maxResume = 15 * time.Second
+	// maxRecovery replaces maxResume after a network partition or a lost quorum.
 	maxRecovery = time.Minute
-	// maxBootstrap is how long running pods may take to find each other in truncated DNS responses.
-	maxBootstrap = 15 * time.Second
+	// maxHealing is how long a cluster may take to heal once it has given up on a voter: "about 30 s".
+	maxHealing = 30*time.Second + settleTime
 )
 
 // write is an acknowledged write. It proves that the cluster was available at some point between the start and
@@ -30,6 +29,7 @@ const (
 type write struct {
 	cluster string // cluster ID
 	node    *node
+	id      string // the node's ID
 	span
 }
 
@@ -75,11 +75,11 @@ func (s *service) Do(name string, req *call.Call) (result call.Result, ok bool) 
 	result = caller.Do(req)
 	result.Process = number
 	clusterAfter, idAfter := incarnation(cache)
-	s.observe(n, clusterAfter, id, write{clusterAfter, n, span{from, time.Since(s.start)}}, isWrite &&
-		result.Outcome == call.Done &&
-		clusterAfter == cluster && idAfter == id)
+	stayed := clusterAfter == cluster && idAfter == id
+	acknowledged := isWrite && stayed && result.Outcome == call.Done
+	s.observe(write{clusterAfter, n, id, span{from, time.Since(s.start)}}, acknowledged)
 	switch {
-	case clusterAfter == cluster && idAfter == id:
+	case stayed:
 	case isWrite:
 		result = call.Result{Outcome: call.Unknown, Error: "node changed clusters during the call", Process: number}
 	default:
@@ -108,23 +108,22 @@ func (s acrossClusters) Do(name string, req *call.Call) (result call.Result, ok 
 	return result, true
 }
 
-// observe records that node n, with the given node ID, belongs to cluster, and reports a violation if that is
-// the cluster of another service. It also records w if it was acknowledged.
-func (s *service) observe(n *node, cluster, id string, w write, acknowledged bool) {
+// observe reports a violation if the node of the call w belongs to the cluster of another service. It also records w if
+// it is an acknowledged write.
+func (s *service) observe(w write, acknowledged bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if acknowledged {
 		s.writes = append(s.writes, w)
-		s.clusters[id] = cluster
+		s.clusters[w.id] = w.cluster
 	}
-	if cluster == "" {
+	if w.cluster == "" {
 		return
 	}
-	if owner := s.owners[cluster]; owner == nil {
-		s.owners[cluster] = s
-		s.firstSeenAt[cluster] = w.to
+	if owner := s.owners[w.cluster]; owner == nil {
+		s.owners[w.cluster] = s
 	} else if owner != s {
-		s.fail("mixed services: %s of %s holds the entries of %s after %.1f s", n.name, s.title(),
+		s.fail("mixed services: %s of %s holds the entries of %s after %.1f s", w.node.name, s.title(),
 			owner.title(), w.to.Seconds())
 	}
 }
@@ -146,7 +145,7 @@ func (s *service) probe(ctx context.Context) {
 					Value:   1,
 					Timeout: probeInterval / 2,
 				})
-				n.countVoters()
+				n.recordView()
 			})
 		}
 		all.Wait()
@@ -154,126 +153,77 @@ func (s *service) probe(ctx context.Context) {
 	}
 }
 
-// checkSplitBrain returns a violation if there were two clusters where the guarantees allow only one:
-// either a cluster accepted a write between two writes of another, or a cluster with entries merged into
-// another.
-func (s *service) checkSplitBrain() string {
-	s.mu.Lock()
-	all := s.writes
-	merges := s.merges
-	s.mu.Unlock()
-	for _, at := range merges {
-		if !s.wasPartitioned(span{at, at}) {
-			return fmt.Sprintf("split brain in %s: a cluster with entries merged into an older one at %.1f s",
-				s.title(), at.Seconds())
-		}
-	}
-	clusters := map[string][]write{} // ordered by completion
-	for _, x := range all {
-		if x.node.service == s {
-			clusters[x.cluster] = append(clusters[x.cluster], x)
-		}
-	}
-	for _, x := range all {
-		for other, writes := range clusters {
-			if x.node.service != s || other == x.cluster {
-				continue
-			}
-			after, _ := slices.BinarySearchFunc(writes, x.from, func(y write, t time.Duration) int {
-				return cmp.Compare(y.to, t)
-			})
-			before := after - 1
-			for after < len(writes) && writes[after].from <= x.to {
-				after++
-			}
-			if before < 0 || after == len(writes) ||
-				s.allowsSplitBrain(x.cluster, other, span{writes[before].from, writes[after].to}) {
-				continue
-			}
-			return fmt.Sprintf("split brain in %s: %s accepted a write on %s at %.1f s, and %s on %s at %.1f s and on "+
-				"%s at %.1f s", s.title(), x.cluster,
-				x.node.name, x.to.Seconds(), other, writes[before].node.name, writes[before].to.Seconds(),
-				writes[after].node.name, writes[after].to.Seconds())
-		}
-	}
-	return ""
-}
-
-// awaitMerge gives the sides of a split brain time to merge. It must run before planner.repair, which kills
-// all nodes that are not seeds and would thus hide a cluster that fails to merge.
-func (w *world) awaitMerge() {
-	if !slices.ContainsFunc(w.services, (*service).isSplit) {
-		return
-	}
-	w.logf("the network heals, and DNS recovers")
-	w.heal()
-	w.repairDNS()
-	deadline := time.Now().Add(maxMerge + maxLag)
-	for time.Now().Before(deadline) && slices.ContainsFunc(w.services, (*service).isSplit) {
-		time.Sleep(probeInterval)
-	}
-}
-
-// isSplit reports whether several clusters have accepted writes in the last few seconds.
-func (s *service) isSplit() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	clusters := map[string]bool{}
-	since := time.Since(s.start) - maxLag
-	for _, x := range s.writes {
-		if x.node.service == s && x.to > since {
-			clusters[x.cluster] = true
-		}
-	}
-	return len(clusters) > 1
-}
-
-// wasPartitioned reports whether the service's nodes were partitioned during t or shortly before. A DNS fault
-// counts as a partition too, if two bootstrap quorums need not intersect. So do [service.recordUnlistedCluster] and
-// [service.recordFalseSeed].
-func (s *service) wasPartitioned(t span) bool {
-	spans := s.partitions
-	if s.fewSeeds || s.bootstrapQuorumOption == 1 || s.autoscaled || s.seedsChange {
-		spans = slices.Concat(spans, s.dnsFaults)
-	}
-	for _, excuse := range []*span{s.unlisted.Load(), s.falseSeed.Load()} {
-		if excuse != nil {
-			spans = slices.Concat(spans, []span{*excuse})
-		}
-	}
-	return slices.ContainsFunc(spans, func(d span) bool { return d.from <= t.to && t.from <= d.to+maxMerge })
-}
-
 // awaitBootstrap returns a violation if truncated DNS responses delay the first bootstrap, which has no voters to wait
 // for. After a network partition, promises may delay it.
 func (s *service) awaitBootstrap() (problem string) {
-	if s.discovery != byDNS || s.dns.defaultLimit == 0 || len(s.partitions) > 0 {
+	if s.discovery != byDNS || s.dns.defaultLimit == 0 || s.isHealing(cut) {
 		return ""
 	}
-	for start := time.Now(); time.Since(start) < maxBootstrap; time.Sleep(time.Second) {
-		s.mu.Lock()
-		n := len(s.bootstrappedAt)
-		s.mu.Unlock()
-		if n > 0 {
+	for start := time.Now(); time.Since(start) < maxResume; time.Sleep(time.Second) {
+		if s.hasBootstrapped() {
 			return ""
 		}
 	}
-	return fmt.Sprintf("no bootstrap of %s: all pods have been running for %v", s.title(), maxBootstrap)
+	return fmt.Sprintf("no bootstrap of %s: all pods have been running for %v", s.title(), maxResume)
+}
+
+func (s *service) hasBootstrapped() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.formations {
+		if f.coordinator.service == s {
+			return true
+		}
+	}
+	return false
 }
 
 // awaitRecovery waits until checkHealth passes. On timeout, it returns the remaining problem.
-func (s *service) awaitRecovery() (problem string) {
-	limit := maxRecovery
-	if s.fewSeeds || s.seedRemoved || s.discovery != byName {
-		limit += max(s.deadTimeout, time.Minute)
+func (s *service) awaitRecovery(repaired time.Duration) (problem string) {
+	var ids []string
+	for _, n := range s.seeds {
+		ids = append(ids, n.nodeID())
 	}
-	for start := time.Now(); time.Since(start) < limit; time.Sleep(time.Second) {
+	for {
 		problem = s.checkHealth()
 		if problem == "" {
 			return ""
 		}
+		time.Sleep(time.Second)
+		limit := s.recoveryLimit(repaired, ids)
+		if time.Since(s.start) >= repaired+limit {
+			return fmt.Sprintf("no recovery of %s: %v after everything was repaired, %s", s.title(), limit, problem)
+		}
 	}
-	return fmt.Sprintf("no recovery of %s: %v after everything was repaired, %s", s.title(), limit, problem)
+}
+
+// recoveryLimit returns how long the service may take to recover. ids are those of the nodes that were running once
+// everything was repaired.
+func (s *service) recoveryLimit(repaired time.Duration, ids []string) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isSame := func(voter, id string) bool { return voter == id }
+	hasSameName := func(voter, id string) bool {
+		return transport.TrimIncarnation(voter) == transport.TrimIncarnation(id)
+	}
+	var hasCluster, lostQuorum, awaitsVoter bool
+	for _, v := range s.views {
+		if v.at >= repaired && len(v.voters) > 0 && slices.Contains(ids, v.id) {
+			lacksQuorum := 2*v.countMissing(ids, isSame) >= len(v.voters)
+			hasCluster = true
+			lostQuorum = lostQuorum || lacksQuorum
+			awaitsVoter = awaitsVoter || (lacksQuorum && v.countMissing(ids, hasSameName) > 0)
+		}
+	}
+	switch {
+	case awaitsVoter && s.discovery != byName:
+		return max(s.deadTimeout, dnsMemory) + maxHealing
+	case awaitsVoter && (s.fewSeeds || s.seedRemoved):
+		return max(s.deadTimeout+maxHealing, maxRecovery)
+	case !hasCluster || lostQuorum || s.wasBroken(before(repaired, maxMerge), cut|unresolved|unlisted, among(s.nodes)):
+		return maxRecovery
+	}
+	return maxResume
 }
 
 // checkHealth checks that all members are ready, and belong to one cluster that accepts writes. It returns

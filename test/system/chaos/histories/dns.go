@@ -52,6 +52,7 @@ func (s *dnsServer) configure(stale bool, limit int) {
 type resolver struct {
 	*dnsServer
 	namespace string
+	observe   func(host string, addrs []netip.Addr) // sees each result of LookupNetIP
 }
 
 func (v resolver) qualify(host string) string {
@@ -64,17 +65,32 @@ func (v resolver) qualify(host string) string {
 
 // LookupNetIP implements [imdgo.Resolver].
 func (v resolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	ips := slices.Clone(v.served[v.qualify(host)])
+	ips := v.answer(host)
 	if len(ips) == 0 {
 		return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
 	}
+	v.observe(v.qualify(host), ips)
+	return ips, nil
+}
+
+func (v resolver) answer(host string) []netip.Addr {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	ips := slices.Clone(v.served[v.qualify(host)])
 	if limit := cmp.Or(v.limit, v.defaultLimit); limit > 0 && limit < len(ips) {
 		v.rand.Shuffle(len(ips), func(i, j int) { ips[i], ips[j] = ips[j], ips[i] })
 		ips = ips[:limit]
 	}
-	return ips, nil
+	return ips
+}
+
+// alwaysReturns reports whether each response for host currently includes addr.
+func (v resolver) alwaysReturns(host string, addr netip.Addr) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	ips := v.served[v.qualify(host)]
+	limit := cmp.Or(v.limit, v.defaultLimit, len(ips))
+	return len(ips) <= limit && slices.Contains(ips, addr)
 }
 
 // LookupSRV implements [imdgo.Resolver]. A service's targets are the host names below its name.

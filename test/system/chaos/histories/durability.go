@@ -8,10 +8,8 @@ import (
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 )
 
-// An acknowledged write must survive unless more than half of the voters lose their state afterwards. If
-// the number of voters has changed since the write, the smallest number applies. The check uses dedicated
-// writes, called canaries, and only those made after all voters had been healthy for a while. It skips
-// writes that are followed by a network partition, because one side of a split brain discards its entries.
+// An acknowledged write is lost only if a majority of the voters lose their state together, if a node stops during its
+// recovery, or in a split brain; see docs/design/failures.md. The check uses dedicated writes, called canaries.
 
 const (
 	canaryMap = "canaries"
@@ -21,10 +19,18 @@ const (
 
 // losses holds the data from which checkLostWrites decides whether a service was allowed to lose a write.
 type losses struct {
-	canaries map[string]span // when each acknowledged canary was written, by key
-	exits    []time.Duration // when processes exited and lost their state
-	voters   []voterCount    // periodic samples of the number of voters
-	merges   []time.Duration // when nodes merged into an older cluster
+	canaries map[string]write // the acknowledged ones, by key
+	exits    []exit
+	removed  map[string]time.Duration // when the leader removed each member, by node ID
+	views    []view
+	merges   []split
+}
+
+// exit is the end of an incarnation that its cluster could not prevent, and in which it lost its state.
+type exit struct {
+	at   time.Duration
+	node *node
+	id   string
 }
 
 // writeCanary writes an entry whose survival checkLostWrites verifies.
@@ -32,29 +38,43 @@ func (s *service) writeCanary(n *node, number int) {
 	s.mu.Lock()
 	caller := n.caller
 	cache := n.cache
-	from := time.Since(s.start)
-	key := fmt.Sprint(number)
-	noRecentExit := len(s.exits) == 0 || s.exits[len(s.exits)-1] < from-maxLag
 	s.mu.Unlock()
 	if cache == nil {
 		return
 	}
-	_, unreachable := votersOf(cache)
+	key := fmt.Sprint(number)
+	from := time.Since(s.start)
+	_, id := incarnation(cache)
 	a := caller.Do(&call.Call{Kind: call.Set, Map: canaryMap, Keys: []string{key}, Value: 1,
 		Timeout: probeInterval / 2})
+	cluster, idAfter := incarnation(cache)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if a.Outcome == call.Done && noRecentExit && unreachable == 0 {
-		s.canaries[key] = span{from, time.Since(s.start)}
+	if a.Outcome == call.Done && idAfter == id { // otherwise the cluster is unknown
+		s.canaries[key] = write{cluster, n, id, span{from, time.Since(s.start)}}
 	}
 }
 
-// recordExit records the exit of a node's process, unless the node is a seed with a data directory and therefore
-// keeps its state.
-func (n *node) recordExit() {
-	if !n.durable || !slices.Contains(n.seeds, n) {
-		n.exits = append(n.exits, time.Since(n.start))
+// recordExit records that the incarnation whose last view is given has ended, and the views that remain.
+func (n *node) recordExit(last view) {
+	n.mu.Lock()
+	last.at = time.Since(n.start)
+	n.views = append(n.views, last)
+	n.exits = append(n.exits, exit{last.at, n, last.id})
+	n.mu.Unlock()
+	for _, other := range n.nodes {
+		other.recordView()
 	}
+}
+
+// keepsState reports whether a node will return with its state: it is a seed with a data directory.
+func (n *node) keepsState() bool { return n.durable && slices.Contains(n.seeds, n) }
+
+// recordRemoval records that the leader has removed a member.
+func (s *service) recordRemoval(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.removed[id] = time.Since(s.start)
 }
 
 // checkLostWrites returns a violation if an entry is missing that must have survived. Call it after the
@@ -70,28 +90,70 @@ func (s *service) checkLostWrites() string {
 	if a.Outcome != call.Done {
 		return "reading the canaries: " + a.Error
 	}
+	final, _ := incarnation(s.seeds[0].process())
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	splits := s.splits()
 	for key, w := range s.canaries {
-		if _, ok := a.Values[key]; ok || w.to >= readStart || s.wasPartitioned(span{w.from, time.Since(s.start)}) {
-			continue
-		}
-		exits := 0
-		fewest := 0
-		for _, at := range s.exits {
-			if at > w.from {
-				exits++
-			}
-		}
-		for _, v := range s.voters { // include the probe before the write, whose node may have exited since
-			if v.at > w.from-2*probeInterval && (fewest == 0 || v.count < fewest) {
-				fewest = v.count
-			}
-		}
-		if 2*exits <= fewest {
-			return fmt.Sprintf("lost write in %s: an entry from %.1f s is missing, although only %d processes exited "+
-				"since, and there were at least %d voters", s.title(), w.to.Seconds(), exits, fewest)
+		_, found := a.Values[key]
+		if !found && w.to < readStart && !s.mayLose(w, final, splits) {
+			return fmt.Sprintf("lost write in %s: an entry that %s accepted at %.1f s is missing from %s, although no "+
+				"majority of its voters has crashed", s.title(), w.cluster, w.to.Seconds(), final)
 		}
 	}
 	return ""
+}
+
+// mayLose reports whether the guarantees allow the final cluster to lack a write. That depends only on the clusters
+// that should have held it. The caller holds mu.
+func (s *service) mayLose(w write, final string, splits []split) bool {
+	held := func(cluster string) bool { return cluster != final && contains(s.lineage(cluster), w.cluster) }
+	for _, evidence := range splits {
+		if held(evidence.clusters[1]) || (!evidence.merged && held(evidence.clusters[0])) {
+			return true
+		}
+	}
+	for _, f := range s.formations {
+		if held(f.cluster) && s.wasInterrupted(f) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(s.views, func(v view) bool {
+		return v.at >= w.from && held(s.clusterOf(v)) && s.hasLostMajority(v)
+	})
+}
+
+// wasInterrupted reports whether f is a recovery whose node exited before the cluster accepted a write, and so may
+// have held the only copy of the entries. The caller holds mu.
+func (s *service) wasInterrupted(f *formation) bool {
+	i := slices.IndexFunc(s.exits, func(e exit) bool { return e.node == f.coordinator && e.at >= f.at })
+	if f.previous == "" || i < 0 {
+		return false
+	}
+	return !slices.ContainsFunc(s.writes, func(x write) bool { return x.cluster == f.cluster && x.to < s.exits[i].at })
+}
+
+// hasLostMajority reports whether more than half of the voters in v had exited by then, or exactly half had while
+// another was unreachable. Those that had left the cluster do not count. The caller holds mu.
+func (s *service) hasLostMajority(v view) bool {
+	var lost int
+	var survivors []string
+	for _, id := range v.voters {
+		removedAt, isRemoved := s.removed[id]
+		switch {
+		case isRemoved && removedAt <= v.at:
+		case slices.ContainsFunc(s.exits, func(e exit) bool { return e.id == id && e.at <= v.at }):
+			lost++
+		default:
+			survivors = append(survivors, id)
+		}
+	}
+	if lost == 0 || lost != len(survivors) {
+		return lost > len(survivors)
+	}
+	return s.wasBroken(span{v.at, v.at + maxLag}, s.separators()|unlisted, func(l link) bool {
+		return slices.ContainsFunc(s.views, func(own view) bool {
+			return own.node == l.to && slices.Contains(survivors, own.id)
+		})
+	})
 }

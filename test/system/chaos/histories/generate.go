@@ -51,7 +51,6 @@ func (p *planner) generateService(name, namespace string, first byte) {
 		s.discovery = p.services[0].discovery
 		s.addrsChange = p.services[0].addrsChange
 	}
-	s.canaries = map[string]span{}
 	size := oneOf(p, 1, 2, 3, 3, 3, 4, 5, 7)
 	if p.isolated {
 		s.discovery = byName
@@ -79,7 +78,14 @@ func (p *planner) generateService(name, namespace string, first byte) {
 		s.seeds = append(s.seeds, s.newMember())
 		s.seeds[i].zone = s.zone(3 * i / size)
 	}
-	p.services = append(p.services, s)
+	p.addService(s)
+}
+
+func (w *world) addService(s *service) {
+	s.world = w
+	s.running = map[*node]*process{}
+	s.losses = losses{canaries: map[string]write{}, removed: map[string]time.Duration{}}
+	w.services = append(w.services, s)
 }
 
 func (s *service) String() string {

@@ -60,6 +60,12 @@ func Run(cfg Config) (r Result, check func(*Result)) {
 	default:
 		p.plan()
 	}
+	return p.execute(cfg)
+}
+
+// execute runs the planned events, and returns the results of [Run].
+func (p *planner) execute(cfg Config) (r Result, check func(*Result)) {
+	w := p.world
 	failpoint.SetHook(w.onFailpoint)
 	ctx, cancel := context.WithCancel(context.Background())
 	var clients sync.WaitGroup
@@ -104,6 +110,7 @@ func Run(cfg Config) (r Result, check func(*Result)) {
 		n.stop()
 	}
 	w.closing.Wait()
+	w.observers.Wait()
 	if err := w.network.Close(); err != nil {
 		panic(err)
 	}
@@ -129,21 +136,20 @@ func Run(cfg Config) (r Result, check func(*Result)) {
 func newWorld(cfg Config) *world {
 	start := time.Now()
 	return &world{
-		network:        imdgotest.NewNet(),
-		clock:          imdgotest.NewClock(),
-		dns:            &dnsServer{rand: rand.New(rand.NewPCG(cfg.Seed, 4))},
-		seed:           cfg.Seed,
-		autoscaled:     isAutoscaled(cfg.Seed),
-		dir:            cfg.Dir,
-		log:            cfg.Log,
-		start:          start,
-		faults:         workload.NewFaultLog(start),
-		stepLogged:     make(chan string),
-		blackholed:     map[netip.Addr]bool{},
-		owners:         map[string]*service{},
-		clusters:       map[string]string{},
-		firstSeenAt:    map[string]time.Duration{},
-		bootstrappedAt: map[string]time.Duration{},
+		network:    imdgotest.NewNet(),
+		clock:      imdgotest.NewClock(),
+		dns:        &dnsServer{rand: rand.New(rand.NewPCG(cfg.Seed, 4))},
+		seed:       cfg.Seed,
+		autoscaled: isAutoscaled(cfg.Seed),
+		dir:        cfg.Dir,
+		log:        cfg.Log,
+		start:      start,
+		faults:     workload.NewFaultLog(start),
+		stepLogged: make(chan string),
+		blackholed: map[netip.Addr]bool{},
+		owners:     map[string]*service{},
+		clusters:   map[string]string{},
+		formations: map[string]*formation{},
 	}
 }
 
@@ -187,14 +193,15 @@ func (w *world) firstViolation() string {
 	if text := w.failure.Load(); text != nil {
 		return *text
 	}
+	repaired := time.Since(w.start)
 	problems := make([]string, len(w.services))
 	var recovering sync.WaitGroup
 	for i, s := range w.services {
 		w.logf("everything is repaired, and only the seeds of %s are running: %s", s.title(), namesOf(s.seeds))
 		recovering.Go(func() {
-			problems[i] = cmp.Or(s.awaitBootstrap(), s.awaitRecovery())
+			problems[i] = cmp.Or(s.awaitBootstrap(), s.awaitRecovery(repaired))
 			if problems[i] == "" {
-				problems[i] = cmp.Or(s.checkDNSMajority(), s.checkSplitBrain(), s.checkLostWrites())
+				problems[i] = cmp.Or(s.checkSplitBrain(), s.checkLostWrites())
 			}
 		})
 	}

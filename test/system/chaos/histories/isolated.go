@@ -28,12 +28,11 @@ type intact struct {
 }
 
 // intact returns the service's current state if it is healthy, and nil otherwise. Healthy means that all
-// seeds are running in one cluster with all its voters, and that there has been no recent network or DNS
-// fault.
+// seeds are running in one cluster with all its voters, and that the service is not healing from a network
+// partition or a DNS fault.
 func (s *service) intact() *intact {
 	now := time.Since(s.start)
-	recent := func(d span) bool { return now <= d.to+maxMerge }
-	if !s.isStatic() || slices.ContainsFunc(slices.Concat(s.partitions, s.dnsFaults), recent) {
+	if !s.isStatic() || s.isHealing(cut|unresolved) {
 		return nil
 	}
 	in := &intact{service: s, at: now, processes: map[*node]*imdgo.Cache{}}
@@ -43,9 +42,9 @@ func (s *service) intact() *intact {
 			return nil
 		}
 		cluster, _ := incarnation(cache)
-		all, unreachable := votersOf(cache)
+		v := n.viewOf(cache)
 		inOtherCluster := in.cluster != "" && cluster != in.cluster
-		if unreachable > 0 || all < s.targetVoters() || inOtherCluster {
+		if v.unreachable > 0 || len(v.voters) < s.targetVoters() || inOtherCluster {
 			return nil
 		}
 		in.cluster = cluster
@@ -54,7 +53,7 @@ func (s *service) intact() *intact {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, w := range s.canaries {
-		if age := now - w.to; age > probeInterval && age < maxLag {
+		if age := now - w.to; age > probeInterval && age < maxLag && w.cluster == in.cluster {
 			in.canaryKey = key
 		}
 	}
@@ -81,7 +80,10 @@ func (in *intact) dependsOn(zone string) bool {
 // check verifies how the service handled an event. Call it before the next event.
 func (in *intact) check(e event) {
 	if e.restarts {
-		if fewest, _ := in.votersIn(in.cluster, span{in.at, time.Since(in.start)}); in.risksSplitBrain(fewest) {
+		in.mu.Lock()
+		fewest, _ := in.votersIn(in.cluster, span{in.at, time.Since(in.start)})
+		in.mu.Unlock()
+		if in.risksSplitBrain(fewest) {
 			in.fail("too few voters in %s: %s, and then only %d nodes vote, so the rest could bootstrap another "+
 				"cluster during a network partition", in.title(), e.text, fewest)
 		}
@@ -115,10 +117,10 @@ func (in *intact) checkSurvivor(n *node, cache *imdgo.Cache) {
 }
 
 // acceptedWrite reports whether a cluster accepted a write that started after the given time.
-func (w *world) acceptedWrite(cluster string, after time.Duration) bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.ContainsFunc(w.writes, func(x write) bool { return x.cluster == cluster && x.from > after })
+func (s *service) acceptedWrite(cluster string, after time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.writes, func(x write) bool { return x.cluster == cluster && x.from > after })
 }
 
 // fail records a violation, unless there is an earlier one.

@@ -85,7 +85,10 @@ func (p *planner) failZone(s *service) bool {
 	if zone == "" || len(all) == 0 {
 		return false
 	}
-	p.failMachines(fmt.Sprintf("%s fails, with %s", zone, namesOf(all)), all, s.targetVoters()%2 == 1)
+	// An even number of voters includes all seeds, and a zone may hold half of them.
+	inZone := slices.DeleteFunc(slices.Clone(s.seeds), func(n *node) bool { return n.zone != zone })
+	harmless := s.targetVoters()%2 == 1 || 2*len(inZone) < len(s.seeds)
+	p.failMachines(fmt.Sprintf("%s fails, with %s", zone, namesOf(all)), all, harmless)
 	p.last().zone = zone
 	return true
 }

@@ -3,6 +3,7 @@ package histories
 import (
 	"context"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -28,43 +29,51 @@ func (l logObserver) WithAttrs(attrs []slog.Attr) slog.Handler {
 // Handle implements [slog.Handler].
 func (l logObserver) Handle(ctx context.Context, r slog.Record) error {
 	err := l.Handler.Handle(ctx, r)
-	var event, reason, members, cluster, replicas string
+	attrs := map[string]string{}
 	for a := range r.Attrs {
-		switch a.Key {
-		case "event":
-			event = a.Value.String()
-		case "cluster":
-			cluster = a.Value.String()
-		case "members":
-			members = a.Value.String()
-		case "replicas":
-			replicas = a.Value.String()
-		case "reason":
-			reason = a.Value.String()
-		}
+		attrs[a.Key] = a.Value.String()
 	}
+	event := attrs["event"]
 	if slices.Contains(stepEvents, event) {
 		select {
 		case l.node.stepLogged <- event:
 		default:
 		}
 	}
-	if event == "cluster_bootstrapped" || event == "cluster_recovered" {
-		l.node.recordBootstrap(cluster)
-	}
-	switch {
-	case event == "replicas_diverged":
-		l.node.fail("replicas diverged: %s", replicas)
-	case event == "member_replaced":
-		go l.node.countVoters() // the node logs while holding locks that countVoters needs
-	case event == "cluster_bootstrapped" && l.node.autoscaled:
-		l.node.recordBootstrapSize(len(strings.Fields(members)))
-	case event == "cluster_bootstrapped":
-		go l.node.checkBootstrap(strings.Fields(members))
-	case event == "entries_lost" && strings.Contains(reason, "is older than"):
-		l.node.recordMerge(reason)
+	// The node logs while holding locks that its methods need.
+	switch n := l.node; event {
+	case "replicas_diverged":
+		n.fail("replicas diverged: %s", attrs["replicas"])
+	case "cluster_bootstrapped", "cluster_recovered":
+		n.observers.Go(func() {
+			n.recordFormation(attrs["cluster"], attrs["previous_cluster"], strings.Fields(attrs["members"]))
+		})
+	case "member_left", "member_removed":
+		n.recordRemoval(attrs["node"])
+	case "member_replaced":
+		n.recordRemoval(attrs["previous_node"])
+		n.observers.Go(n.recordView)
+	case "rejoin_started":
+		if countsAsCrash.MatchString(attrs["reason"]) {
+			n.observers.Go(n.recordRestart)
+		}
+	case "entries_lost":
+		if strings.Contains(attrs["reason"], "is older than") {
+			n.recordMerge(attrs["reason"])
+		}
 	}
 	return err
+}
+
+// countsAsCrash matches the reasons for a new incarnation that count as the crash of a voter: it has given up on its
+// bootstrapper before it received any entries, or its address belongs to a duplicate.
+var countsAsCrash = regexp.MustCompile(`^bootstrapper |resolves to another process`)
+
+// recordRestart records the exit of the incarnation that a running node is about to end.
+func (n *node) recordRestart() {
+	if cache := n.process(); cache != nil {
+		n.recordExit(n.viewOf(cache))
+	}
 }
 
 // await waits until the timeout or, if steps is positive, until the nodes have logged that many of the events in

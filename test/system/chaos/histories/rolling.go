@@ -1,6 +1,7 @@
 package histories
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -57,10 +58,18 @@ func (p *planner) planRolling(s *service) {
 	p.last().service = s
 }
 
-// replaceMembers replaces the members and checks the result. It does nothing unless all of them are ready.
+// replaceMembers replaces the members and checks the result. It does nothing unless all of them are running.
 func (s *service) replaceMembers(steps []replacement) {
-	if slices.ContainsFunc(steps, func(r replacement) bool { return r.old.awaitReady() != "" }) ||
-		steps[0].old.do(call.Set, "before").Outcome != call.Done {
+	if slices.ContainsFunc(steps, func(r replacement) bool { return r.old.process() == nil }) {
+		return
+	}
+	var problem string
+	for _, r := range steps {
+		problem = cmp.Or(problem, r.old.awaitReady())
+	}
+	problem = cmp.Or(problem, steps[0].old.do(call.Set, "before").Error)
+	if problem != "" {
+		s.fail("no bootstrap of %s: %s", s.title(), problem)
 		return
 	}
 	keys := []string{"before"}

@@ -33,6 +33,7 @@ type world struct {
 	start         time.Time
 	faults        *workload.FaultLog // owned by the goroutine that runs the events
 	closing       sync.WaitGroup     // killed processes that are still closing
+	observers     sync.WaitGroup     // the goroutines that record log events
 	seed          uint64
 	autoscaled    bool                   // the only service is autoscaled; see isAutoscaled
 	latency       time.Duration          // one-way latency of the slowest link
@@ -44,21 +45,21 @@ type world struct {
 	timeline   []string
 	cuts       []func(from, to *node) bool // the active link cuts; each reports whether it affects a link
 	blackholed map[netip.Addr]bool         // machines that drop connection attempts instead of refusing them
-	partitions []span                      // the periods with a network partition
-	dnsFaults  []span                      // the periods with a DNS fault
 
 	mu     sync.Mutex          // guards the fields below, and the processes of all nodes
 	owners map[string]*service // the service to which each cluster belongs, by cluster ID
-	writes []write
 	// clusters maps each node ID to the cluster in which that node has made a write. Only a write is
 	// reliable evidence, because until then, the node's bookmark can still name its previous cluster.
-	clusters       map[string]string
-	firstSeenAt    map[string]time.Duration // when each cluster was first seen
-	bootstrappedAt map[string]time.Duration // when each cluster was bootstrapped or recovered
+	clusters    map[string]string
+	formations  map[string]*formation // by cluster ID
+	brokenLinks []brokenLink
 }
 
 // span is a time interval within a run.
 type span struct{ from, to time.Duration }
+
+// forever is the end of a span that has not ended.
+const forever = math.MaxInt64 / 2
 
 // service is a deployment of a program. Its nodes must form one cluster, and not join that of another
 // service.
@@ -85,17 +86,15 @@ type service struct {
 	voterDrops      []span // periods in which Close or Recover may have deliberately removed a voter
 	firstName       byte   // the one-letter name of the first member
 	numMembers      int    // the number of members created
-	losses                 // guarded by mu
 
 	commits    *workload.Run // the run of the workloads that commit to a database
 	hasCommits bool          // there is such a workload
 
-	unlisted  atomic.Pointer[span] // see recordUnlistedCluster
-	falseSeed atomic.Pointer[span] // see recordFalseSeed
-
 	// mu guards these fields.
-	runningPods map[*node]time.Time // when each running node in DNS started
-	bootstraps  []bootstrap         // only if the service is autoscaled
+	running  map[*node]*process
+	lastStop time.Duration // when a process last crashed, or started to close
+	writes   []write
+	losses
 }
 
 // discovery is the way in which a service specifies its seeds.
@@ -158,7 +157,14 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 	n.network.Revive(addr.String())
 	n.applyCuts()
 	n.publishDNS()
-	names := resolver{n.dns, n.namespace}
+	p := &process{started: time.Since(n.start), addr: addr, answers: map[netip.Addr][]time.Duration{}}
+	names := resolver{dnsServer: n.dns, namespace: n.namespace}
+	serviceName := names.qualify(n.service.name)
+	names.observe = func(host string, addrs []netip.Addr) {
+		if host == serviceName {
+			n.recordAnswer(p, addrs)
+		}
+	}
 	opts := []imdgo.Option{imdgo.WithMembers(n.seedArgs(seeds)...), imdgo.WithResolver(names),
 		imdgo.WithNetwork(machine{n.network.Node(addr.String()), names}),
 		imdgo.WithClock(n.clock.Node(n.name)), imdgo.WithMemoryBytes(4 << 20),
@@ -185,17 +191,13 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 		panic(fmt.Sprintf("starting %s: %v", n.name, err)) // the crash is reported as a violation
 	}
 	n.mu.Lock()
-	defer n.mu.Unlock()
 	n.number++
-	if n.host != "" {
-		if n.runningPods == nil {
-			n.runningPods = make(map[*node]time.Time)
-		}
-		n.runningPods[n] = time.Now()
-	}
+	n.running[n] = p
 	n.cache = cache
 	n.caller = call.NewCaller(cache)
 	n.currentSeeds = seeds
+	n.mu.Unlock()
+	n.recordLinks()
 }
 
 // linkLatency returns the latency of the link between two addresses. Most links are fast.
@@ -212,16 +214,25 @@ func (n *node) process() *imdgo.Cache {
 	return n.cache
 }
 
+// nodeID returns the ID of a node's current incarnation, or "" if the node is not running.
+func (n *node) nodeID() string {
+	if cache := n.process(); cache != nil {
+		return cache.Stats().NodeID
+	}
+	return ""
+}
+
 // takeCache marks the node as stopped and returns its cache, or nil if it was not running.
 func (n *node) takeCache() (cache *imdgo.Cache) {
 	n.mu.Lock()
-	defer n.mu.Unlock()
 	cache = n.cache
 	n.cache = nil
 	if cache != nil {
-		n.recordExit()
-		delete(n.runningPods, n)
+		n.lastStop = time.Since(n.start)
+		delete(n.running, n)
 	}
+	n.mu.Unlock()
+	n.recordLinks()
 	return cache
 }
 
@@ -232,6 +243,9 @@ func (n *node) crash(wholeMachine bool) {
 	cache := n.takeCache()
 	if cache == nil {
 		return
+	}
+	if !n.keepsState() {
+		n.recordExit(n.viewOf(cache))
 	}
 	if wholeMachine {
 		n.blackholed[n.addr] = true
@@ -247,18 +261,15 @@ func (n *node) stop() { n.stopAll([]*node{n}) }
 
 // stopAll shuts nodes down gracefully, all at the same time.
 func (s *service) stopAll(nodes []*node) {
+	running := slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return n.process() == nil })
+	// Without a working cluster, Close times out on pending invalidations and last replicas.
+	mayTimeOut := s.hasCommits && !s.isSettled(running)
 	var stopped []*node
 	var closing sync.WaitGroup
 	for _, n := range nodes {
 		if cache := n.takeCache(); cache != nil {
 			stopped = append(stopped, n)
-			closing.Go(func() {
-				err := cache.Close()
-				// Pending invalidations and last replicas can make Close time out.
-				if err != nil && (!s.hasCommits || !errors.Is(err, context.DeadlineExceeded)) {
-					panic(fmt.Sprintf("closing %s: %v", n.name, err))
-				}
-			})
+			closing.Go(func() { n.close(cache, mayTimeOut) })
 		}
 	}
 	if len(stopped) == 0 {
@@ -269,6 +280,17 @@ func (s *service) stopAll(nodes []*node) {
 	closeSpan(s.voterDrops, s.start)
 	if s.addrsChange {
 		s.unlist(stopped)
+	}
+}
+
+func (n *node) close(cache *imdgo.Cache, mayTimeOut bool) {
+	last := n.viewOf(cache)
+	err := cache.Close()
+	if err != nil && (!mayTimeOut || !errors.Is(err, context.DeadlineExceeded)) {
+		panic(fmt.Sprintf("closing %s: %v", n.name, err)) // the crash is reported as a violation
+	}
+	if !n.keepsState() {
+		n.recordExit(last)
 	}
 }
 
@@ -284,12 +306,13 @@ func (w *world) publishDNS() {
 	records := map[string][]netip.Addr{}
 	for _, n := range w.nodes() {
 		if n.host != "" && n.addr.IsValid() {
-			service := resolver{w.dns, n.namespace}.qualify(n.service.name)
+			service := resolver{dnsServer: w.dns, namespace: n.namespace}.qualify(n.service.name)
 			records[service] = append(records[service], n.addr)
 			records[n.host+"."+service] = []netip.Addr{n.addr}
 		}
 	}
 	w.dns.set(records)
+	w.recordLinks()
 }
 
 // applyCuts applies all link cuts to the network. Call it after each node start, because the node's address
@@ -312,45 +335,29 @@ func (w *world) applyCuts() {
 }
 
 func (w *world) cut(between func(from, to *node) bool) {
-	if len(w.cuts) == 0 {
-		openSpan(&w.partitions, w.start)
-	}
 	w.cuts = append(w.cuts, between)
 	w.applyCuts()
+	w.recordLinks()
 }
 
 func (w *world) heal() {
-	closeSpan(w.partitions, w.start)
 	w.cuts = nil
 	w.applyCuts()
+	w.recordLinks()
 }
 
 // breakDNS makes DNS responses stale or truncated.
 func (w *world) breakDNS(stale bool, limit int) {
-	w.mu.Lock()
-	openSpan(&w.dnsFaults, w.start)
-	w.mu.Unlock()
 	w.dns.configure(stale, limit)
+	w.recordLinks()
 }
 
 // repairDNS undoes breakDNS.
-func (w *world) repairDNS() {
-	w.mu.Lock()
-	closeSpan(w.dnsFaults, w.start)
-	w.mu.Unlock()
-	w.dns.configure(false, 0)
-}
-
-// hadRecentDNSFault reports whether a node may still act on a stale or truncated DNS response.
-func (w *world) hadRecentDNSFault() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return slices.ContainsFunc(w.dnsFaults, func(d span) bool { return time.Since(w.start)-maxLag <= d.to })
-}
+func (w *world) repairDNS() { w.breakDNS(false, 0) }
 
 // openSpan appends a span that starts now, and lasts until closeSpan is called.
 func openSpan(spans *[]span, start time.Time) {
-	*spans = append(*spans, span{time.Since(start), math.MaxInt64 / 2})
+	*spans = append(*spans, span{time.Since(start), forever})
 }
 
 // closeSpan closes the last span, unless it is already closed.

@@ -1,0 +1,347 @@
+package histories
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+)
+
+// These tests give the checks invented records: for each excuse, one just inside the documented limit, and one just
+// outside.
+
+const sec = time.Second
+
+// record is a service whose nodes a to e have been running since the start. The cluster 1 formed on a, b and c.
+type record struct {
+	*service
+	a, b, c, d, e *node
+}
+
+func newRecord(s *service) *record {
+	s.firstName = 'a'
+	all := newWorld(Config{}).addSeeds(s, 5)
+	for i, n := range all {
+		n.currentSeeds = all
+		s.running[n] = &process{addr: ip(byte(1 + i)), answers: map[netip.Addr][]time.Duration{}}
+	}
+	r := &record{s, all[0], all[1], all[2], all[3], all[4]}
+	r.form("1", "", 0, r.a, r.b, r.c)
+	return r
+}
+
+// autoscaledRecord returns the record of a service in which both a network partition and DNS can cause a split brain.
+func autoscaledRecord() *record {
+	r := newRecord(&service{discovery: byDNS, bootstrapQuorumOption: 2})
+	r.autoscaled = true
+	return r
+}
+
+func (r *record) form(cluster, previous string, at time.Duration, founders ...*node) *formation {
+	r.formations[cluster] = &formation{at: at, cluster: cluster, previous: previous, coordinator: founders[0],
+		founders: founders, visible: founders[0].visible(at)}
+	return r.formations[cluster]
+}
+
+// obstruct records an obstacle from one node to each of the others.
+func (r *record) obstruct(o obstacle, t span, from *node, others ...*node) {
+	for _, to := range others {
+		r.brokenLinks = append(r.brokenLinks, brokenLink{link{from, to, o}, t})
+	}
+}
+
+// write records a write on each node once a second. A node's ID is its name, followed by the cluster.
+func (r *record) write(cluster string, t span, nodes ...*node) {
+	for at := t.from; at <= t.to; at += sec {
+		for _, n := range nodes {
+			r.writes = append(r.writes, write{cluster, n, n.name + cluster, span{at, at + time.Millisecond}})
+			r.clusters[n.name+cluster] = cluster
+		}
+	}
+}
+
+// see records a view of the cluster 1 on each of its voters.
+func (r *record) see(at time.Duration, voters ...*node) {
+	var ids []string
+	for _, n := range voters {
+		ids = append(ids, n.name+"1")
+	}
+	for i, n := range voters {
+		r.views = append(r.views, view{at: at, node: n, id: ids[i], bookmark: "1", voters: ids})
+	}
+}
+
+func (r *record) lose(at time.Duration, nodes ...*node) {
+	for _, n := range nodes {
+		r.exits = append(r.exits, exit{at, n, n.name + "1"})
+	}
+}
+
+// split makes d and e form the cluster 2 after 100 s. Both clusters accept writes until the given time.
+func (r *record) split(previous string, until time.Duration) *formation {
+	f := r.form("2", previous, 100*sec, r.d, r.e)
+	r.write("1", span{sec, until + sec}, r.a, r.b, r.c)
+	r.write("2", span{101 * sec, until}, r.d, r.e)
+	return f
+}
+
+func TestSplitBrainExcuses(t *testing.T) {
+	during := span{90 * sec, 110 * sec}
+	for _, tt := range []struct {
+		name    string
+		excused bool
+		play    func(*record)
+	}{
+		{"no fault", false, func(r *record) { r.split("", 105*sec) }},
+		{"all members are cut off", true, func(r *record) {
+			r.obstruct(cut, during, r.d, r.a, r.b, r.c)
+			r.split("", 105*sec)
+		}},
+		{"one member is reachable", false, func(r *record) {
+			r.obstruct(cut, during, r.d, r.a, r.b)
+			r.split("", 105*sec)
+		}},
+		{"the partition has just ended", true, func(r *record) {
+			r.obstruct(cut, span{0, 100*sec - maxLag}, r.d, r.a, r.b, r.c)
+			r.split("", 105*sec)
+		}},
+		{"the partition ended earlier", false, func(r *record) {
+			r.obstruct(cut, span{0, 99*sec - maxLag}, r.d, r.a, r.b, r.c)
+			r.split("", 105*sec)
+		}},
+		{"the partition starts later", false, func(r *record) {
+			r.obstruct(cut, span{101 * sec, forever}, r.d, r.a, r.b, r.c)
+			r.split("", 105*sec)
+		}},
+		{"DNS omits all members", true, func(r *record) {
+			r.obstruct(unresolved, during, r.d, r.a, r.b, r.c)
+			r.split("", 105*sec)
+		}},
+		{"DNS omits other pods", false, func(r *record) {
+			r.obstruct(unresolved, during, r.d, r.e)
+			r.split("", 105*sec)
+		}},
+		{"DNS returned a member 59 s ago", false, func(r *record) {
+			r.obstruct(unresolved, during, r.d, r.a, r.b, r.c)
+			r.running[r.d].answers[ip(1)] = []time.Duration{41 * sec}
+			r.split("", 105*sec)
+		}},
+		{"DNS returned a member 61 s ago", true, func(r *record) {
+			r.obstruct(unresolved, during, r.d, r.a, r.b, r.c)
+			r.running[r.d].answers[ip(1)] = []time.Duration{39 * sec}
+			r.split("", 105*sec)
+		}},
+		{"DNS omits all members, but the quorums intersect", false, func(r *record) {
+			r.autoscaled = false
+			r.obstruct(unresolved, during, r.d, r.a, r.b, r.c)
+			r.split("", 105*sec)
+		}},
+		{"an extra process counts as a seed", true, func(r *record) {
+			r.autoscaled = false
+			r.obstruct(unresolved, during, r.d, r.a, r.b, r.c)
+			r.split("", 105*sec).falseSeed = true
+		}},
+		{"no member is listed", true, func(r *record) {
+			r.discovery, r.seedsChange, r.d.currentSeeds = byName, true, []*node{r.d, r.e}
+			r.obstruct(unlisted, during, r.d, r.a, r.b, r.c)
+			r.split("", 105*sec)
+		}},
+		{"one member is listed", false, func(r *record) {
+			r.discovery, r.seedsChange, r.d.currentSeeds = byName, true, []*node{r.c, r.d, r.e}
+			r.obstruct(unlisted, during, r.d, r.a, r.b)
+			r.split("", 105*sec)
+		}},
+		{"a recovery reaches only some members", true, func(r *record) {
+			r.obstruct(cut, during, r.d, r.a, r.b)
+			r.split("1", 105*sec)
+		}},
+		{"a recovery reaches all members", false, func(r *record) { r.split("1", 105*sec) }},
+		{"they merge after a minute", true, func(r *record) {
+			r.obstruct(cut, during, r.d, r.a, r.b, r.c)
+			r.split("", during.to+maxMerge)
+		}},
+		{"they merge later", false, func(r *record) {
+			r.obstruct(cut, during, r.d, r.a, r.b, r.c)
+			r.split("", during.to+maxMerge+sec)
+		}},
+		{"too few seeds vote", true, func(r *record) {
+			r.discovery, r.autoscaled = byName, false
+			r.obstruct(cut, during, r.d, r.a, r.b, r.c)
+			r.see(99*sec, r.a, r.b, r.c)
+			r.split("", 105*sec)
+		}},
+		{"enough seeds vote", false, func(r *record) {
+			r.discovery, r.autoscaled = byName, false
+			r.obstruct(cut, during, r.d, r.a, r.b, r.c)
+			r.see(99*sec, r.a, r.b, r.c, r.e)
+			r.split("", 105*sec)
+		}},
+		{"a superseded cluster merges", true, func(r *record) {
+			r.form("2", "", 100*sec, r.d, r.e)
+			r.write("1", span{sec, 100 * sec}, r.a)
+			r.merges = []split{{clusters: [2]string{"2", "1"}, span: span{105 * sec, 105 * sec}, merged: true}}
+		}},
+		{"a working cluster merges", false, func(r *record) {
+			r.form("2", "", 100*sec, r.d, r.e)
+			r.write("1", span{sec, 101 * sec}, r.a)
+			r.merges = []split{{clusters: [2]string{"2", "1"}, span: span{105 * sec, 105 * sec}, merged: true}}
+		}},
+	} {
+		r := autoscaledRecord()
+		tt.play(r)
+		if got := r.checkSplitBrain(); (got == "") != tt.excused {
+			t.Errorf("%s: checkSplitBrain() = %q, want excused = %v", tt.name, got, tt.excused)
+		}
+	}
+}
+
+func TestBootstrapExcuses(t *testing.T) {
+	for _, tt := range []struct {
+		name     string
+		excused  bool
+		answered time.Duration // when DNS returned the one pod that it may omit
+	}{
+		{"a pod was returned too long ago", true, 97 * sec},
+		{"a pod was returned in time", false, 98 * sec},
+		{"a pod was returned during the attempt", true, 99 * sec},
+	} {
+		r := autoscaledRecord()
+		delete(r.running, r.c)
+		r.obstruct(unresolved, span{0, forever}, r.d, r.a)
+		r.running[r.d].answers[ip(1)] = []time.Duration{tt.answered}
+		r.checkBootstrap(r.form("2", "", 100*sec, r.d, r.e), []string{"d2", "e2"})
+		if got := r.failure.Load(); (got == nil) != tt.excused {
+			t.Errorf("%s: want excused = %v", tt.name, tt.excused)
+		}
+	}
+}
+
+// The cluster 1 accepts a write after 50 s. The final cluster, 9, lacks it.
+func TestLostWriteExcuses(t *testing.T) {
+	const at = 60 * sec
+	for _, tt := range []struct {
+		name    string
+		excused bool
+		play    func(*record)
+	}{
+		{"a majority of the voters crashes", true, func(r *record) {
+			r.lose(at, r.a, r.b)
+			r.see(at, r.a, r.b, r.c)
+		}},
+		{"a voter and the non-voters crash", false, func(r *record) {
+			r.lose(at, r.a, r.d, r.e)
+			r.see(at, r.a, r.b, r.c)
+		}},
+		{"the first voter was replaced in time", false, func(r *record) {
+			r.lose(at, r.a)
+			r.see(at, r.a, r.b, r.c)
+			r.lose(at+10*sec, r.b)
+			r.see(at+10*sec, r.b, r.c, r.d)
+		}},
+		{"the voters left", false, func(r *record) {
+			r.removed["a1"], r.removed["b1"] = at, at
+			r.lose(at, r.a, r.b)
+			r.see(at, r.a, r.b, r.c)
+		}},
+		{"the majority belonged to another cluster", false, func(r *record) {
+			r.form("2", "", 55*sec, r.a)
+			r.lose(at, r.a)
+			r.see(at, r.a)
+			r.clusters["a1"] = "2"
+		}},
+		{"half crash, and the survivor is cut off", true, func(r *record) {
+			r.lose(at, r.a)
+			r.see(at, r.a, r.b)
+			r.obstruct(cut, span{at, forever}, r.c, r.b)
+		}},
+		{"half crash, and a non-voter is cut off", false, func(r *record) {
+			r.lose(at, r.a)
+			r.see(at, r.a, r.b)
+			r.obstruct(cut, span{at, forever}, r.c, r.d)
+		}},
+		{"fewer crash, and a survivor is cut off", false, func(r *record) {
+			r.lose(at, r.a)
+			r.see(at, r.a, r.b, r.c)
+			r.obstruct(cut, span{at, forever}, r.c, r.b)
+		}},
+		{"a node stops during its recovery", true, func(r *record) {
+			r.form("2", "1", at, r.a)
+			r.lose(at+sec, r.a)
+		}},
+		{"a node stops after its recovery", false, func(r *record) {
+			r.form("2", "1", at, r.a)
+			r.write("2", span{at, at}, r.a)
+			r.lose(at+sec, r.a)
+		}},
+		{"its cluster loses a merge", true, func(r *record) {
+			r.form("2", "", at, r.d)
+			r.write("1", span{at + sec, at + sec}, r.a)
+			r.merges = []split{{clusters: [2]string{"2", "1"}, merged: true}}
+		}},
+		{"its cluster wins a merge", false, func(r *record) {
+			r.form("2", "", at, r.d)
+			r.merges = []split{{clusters: [2]string{"1", "2"}, merged: true}}
+		}},
+	} {
+		r := autoscaledRecord()
+		tt.play(r)
+		canary := write{cluster: "1", span: span{50 * sec, 50 * sec}}
+		if got := r.mayLose(canary, "9", r.splits()); got != tt.excused {
+			t.Errorf("%s: mayLose() = %v, want %v", tt.name, got, tt.excused)
+		}
+		if r.mayLose(canary, "1", r.splits()) && len(r.formations) == 1 {
+			t.Errorf("%s: the cluster that accepted the write may lose it", tt.name)
+		}
+	}
+}
+
+func TestRecoveryLimit(t *testing.T) {
+	const repaired = 100 * sec
+	running := []string{"a/1", "b/1", "c/2", "d/2"}
+	for _, tt := range []struct {
+		name     string
+		voters   []string
+		cutUntil time.Duration
+		want     time.Duration
+	}{
+		{"a quorum is running", []string{"a/1", "b/1", "e/1"}, repaired - maxMerge - sec, maxResume},
+		{"a partition has just ended", []string{"a/1", "b/1", "e/1"}, repaired - maxMerge, maxRecovery},
+		{"there is no cluster", nil, 0, maxRecovery},
+		{"a majority has restarted", []string{"a/1", "c/1", "d/1"}, 0, maxRecovery},
+		{"a needed voter never returns", []string{"a/1", "c/1", "e/1"}, 0, dnsMemory + maxHealing},
+	} {
+		r := autoscaledRecord()
+		r.obstruct(cut, span{0, tt.cutUntil}, r.a, r.b)
+		r.views = []view{{at: repaired, id: "a/1", voters: tt.voters}}
+		if got := r.recoveryLimit(repaired, running); got != tt.want {
+			t.Errorf("%s: recoveryLimit() = %v, want %v", tt.name, got, tt.want)
+		}
+	}
+}
+
+// A fault is an obstacle only between the nodes that it affects.
+func TestRecordLinks(t *testing.T) {
+	r := newRecord(&service{discovery: byName})
+	for n, p := range r.running {
+		n.addr = p.addr
+	}
+	r.publishDNS()
+	r.breakDNS(true, 0)
+	r.e.addr, r.running[r.e].addr = ip(9), ip(9)
+	r.a.currentSeeds = []*node{r.a, r.b, r.c, r.e}
+	r.cuts = append(r.cuts, func(from, to *node) bool { return from == r.b && to == r.c })
+	r.publishDNS()
+	want := []link{{r.a, r.d, unlisted}, {r.b, r.c, cut}, {r.c, r.b, cut},
+		{r.a, r.e, unresolved}, {r.b, r.e, unresolved}, {r.c, r.e, unresolved}, {r.d, r.e, unresolved}}
+	isWanted := func(l brokenLink) bool { return slices.Contains(want, l.link) }
+	rest := slices.DeleteFunc(slices.Clone(r.brokenLinks), isWanted)
+	if len(rest) > 0 || len(r.brokenLinks) != len(want) {
+		t.Fatalf("%d broken links, of which %d are unexpected; want %d", len(r.brokenLinks), len(rest), len(want))
+	}
+	r.repairDNS()
+	for _, l := range r.brokenLinks {
+		if isOpen := l.span.to == forever; isOpen == (l.obstacle == unresolved) {
+			t.Errorf("the link from %s to %s ends at %v", l.link.from.name, l.link.to.name, l.span.to)
+		}
+	}
+}

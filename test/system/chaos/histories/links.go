@@ -1,0 +1,167 @@
+package histories
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// The guarantees depend on which nodes can discover and reach each other. This file records that for each pair of
+// running nodes of a service, so that a fault excuses a violation only if it came between the nodes involved.
+
+const (
+	// attemptTime is how long a bootstrapper's poll and its requests for promises can take.
+	attemptTime = 1450 * time.Millisecond
+	// pollAge is how old a bootstrapper's view can be, including its DNS response.
+	pollAge = attemptTime + time.Second
+	// dnsMemory is how long a node remembers an address that DNS has returned.
+	dnsMemory = time.Minute
+)
+
+// obstacle is a set of reasons why one node may not find another.
+type obstacle uint8
+
+const (
+	cut        obstacle = 1 << iota // the network drops packets, in either direction
+	unresolved                      // DNS has a stale record of a seed, or may omit it from a truncated response
+	unlisted                        // the other node is a seed, but not in this node's seed list
+)
+
+// link is an obstacle between two nodes.
+type link struct {
+	from, to *node
+	obstacle obstacle
+}
+
+// brokenLink is a period in which a link had an obstacle.
+type brokenLink struct {
+	link
+	span
+}
+
+// process is what the checks know about a running node.
+type process struct {
+	started time.Duration
+	addr    netip.Addr
+	// answers holds the times at which the process received each address in a response for the service's name.
+	answers map[netip.Addr][]time.Duration
+}
+
+func (t span) overlaps(other span) bool { return t.from <= other.to && other.from <= t.to }
+
+// before returns the span of length d that ends at t.
+func before(t, d time.Duration) span { return span{t - d, t} }
+
+// recordLinks records the current obstacles. Call it after each change of the processes, the cuts or DNS.
+func (w *world) recordLinks() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Since(w.start)
+	current := map[link]bool{}
+	for _, s := range w.services {
+		for from := range s.running {
+			for to := range s.running {
+				if from != to && w.isCut(from, to) {
+					current[link{from, to, cut}] = true
+				}
+				if o := from.obstacleToSeed(to); o != 0 {
+					current[link{from, to, o}] = true
+				}
+			}
+		}
+	}
+	for i, l := range w.brokenLinks {
+		if l.span.to == forever && current[l.link] {
+			delete(current, l.link)
+		} else {
+			w.brokenLinks[i].span.to = min(l.span.to, now)
+		}
+	}
+	for l := range current {
+		w.brokenLinks = append(w.brokenLinks, brokenLink{l, span{now, forever}})
+	}
+}
+
+func (w *world) isCut(a, b *node) bool {
+	return slices.ContainsFunc(w.cuts, func(cuts func(from, to *node) bool) bool { return cuts(a, b) || cuts(b, a) })
+}
+
+// obstacleToSeed returns what keeps n from discovering another running node that is a seed, or 0. The caller holds mu.
+func (n *node) obstacleToSeed(other *node) obstacle {
+	name := n.service.name
+	if n.discovery != byDNS {
+		name = other.host + "." + name
+	}
+	names := resolver{dnsServer: n.dns, namespace: n.namespace}
+	switch {
+	case other == n || other.extra:
+	case !n.lists(other):
+		return unlisted
+	case !names.alwaysReturns(name, n.running[other].addr):
+		return unresolved
+	}
+	return 0
+}
+
+// lists reports whether the seeds of n's current process cover another node. The caller holds mu.
+func (n *node) lists(other *node) bool {
+	return !other.extra && (n.discovery != byName || slices.Contains(n.currentSeeds, other))
+}
+
+// wasBroken reports whether a link with one of the obstacles matched at some point of t. The caller holds mu.
+func (w *world) wasBroken(t span, obstacles obstacle, match func(link) bool) bool {
+	return slices.ContainsFunc(w.brokenLinks, func(l brokenLink) bool {
+		return l.obstacle&obstacles != 0 && l.overlaps(t) && match(l.link)
+	})
+}
+
+func among(nodes []*node) func(link) bool {
+	return func(l link) bool { return slices.Contains(nodes, l.from) && slices.Contains(nodes, l.to) }
+}
+
+func between(from, to *node) func(link) bool {
+	return func(l link) bool { return l.from == from && l.to == to }
+}
+
+// isHealing reports whether one of the obstacles has come between the service's nodes within the last maxMerge.
+func (s *service) isHealing(obstacles obstacle) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.wasBroken(before(time.Since(s.start), maxMerge), obstacles, among(s.nodes))
+}
+
+// separators returns the obstacles that can separate two clusters. DNS cannot if any two bootstrap quorums intersect.
+func (s *service) separators() obstacle {
+	hasSmallQuorum := s.fewSeeds || s.bootstrapQuorumOption == 1 || s.autoscaled
+	if hasSmallQuorum || s.seedsChange {
+		return cut | unresolved
+	}
+	return cut
+}
+
+// discovered returns the running nodes that n must have discovered for an attempt that ends now, if it remembers DNS
+// responses for the given time. The caller holds mu.
+func (n *node) discovered(now, memory time.Duration) (found []*node) {
+	own := n.running[n]
+	if own == nil {
+		return nil
+	}
+	isRemembered := func(at time.Duration) bool { return now-memory < at && at <= now-attemptTime }
+	for other, p := range n.running {
+		isReturned := slices.ContainsFunc(own.answers[p.addr], isRemembered) ||
+			!n.wasBroken(before(now, pollAge), unresolved, between(n, other))
+		if n.lists(other) && p.started <= now-pollAge && isReturned {
+			found = append(found, other)
+		}
+	}
+	return found
+}
+
+// recordAnswer records the addresses that DNS has returned to a process for the service's name.
+func (w *world) recordAnswer(p *process, addrs []netip.Addr) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, addr := range addrs {
+		p.answers[addr] = append(p.answers[addr], time.Since(w.start))
+	}
+}

@@ -1,0 +1,104 @@
+package histories
+
+import (
+	"bytes"
+	"log/slog"
+	"net/netip"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// play runs the history that plan describes, and reports its violation.
+func play(t *testing.T, plan func(*planner)) {
+	var log bytes.Buffer
+	cfg := Config{Dir: t.TempDir(), Log: slog.NewTextHandler(&log, nil)}
+	var r Result
+	synctest.Test(t, func(*testing.T) {
+		p := &planner{world: newWorld(cfg), numAddrs: 10}
+		plan(p)
+		r, _ = p.execute(cfg)
+	})
+	if r.Violation != nil {
+		t.Errorf("%s\n%s\n%s", r.Violation.Text, strings.Join(r.Timeline, "\n"), &log)
+	}
+}
+
+// addSeeds adds a service with the given number of seeds, and returns them.
+func (w *world) addSeeds(s *service, count int) []*node {
+	s.name = "shop"
+	s.maxVoters = 5
+	s.deadTimeout = 15 * time.Second
+	w.addService(s)
+	for range count {
+		s.seeds = append(s.seeds, s.newMember())
+	}
+	return s.seeds
+}
+
+func (s *service) addExtra() *node {
+	x := &node{service: s, name: "x", extra: true}
+	s.nodes = append(s.nodes, x)
+	return x
+}
+
+func ip(last byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, last}) }
+
+func (p *planner) startAt(n *node, last byte, seeds []*node) {
+	p.add(n.name+" starts at "+ip(last).String(), func() { n.run(seeds, ip(last)) })
+}
+
+func (p *planner) kill(nodes ...*node) {
+	for _, n := range nodes {
+		p.terminate(n, "crashes", func(n *node) { n.crash(false) })
+	}
+}
+
+func (p *planner) wait(d time.Duration) { p.last().pause += d }
+
+// The seeds are changing from a, b, c to a, c, d, and DNS is stale. The name of c leads to b, and that of b to x, which
+// must not conclude that it is c, and bootstrap with d.
+func TestStaleNamesLeadBackToAnExtraProcess(t *testing.T) {
+	play(t, func(p *planner) {
+		s := &service{firstName: 'a', discovery: byName, addrsChange: true, seedsChange: true, seedRemoved: true}
+		all := p.addSeeds(s, 4)
+		a, b, c, d, x := all[0], all[1], all[2], all[3], s.addExtra()
+		old := []*node{a, b, c}
+		s.seeds = []*node{a, c, d}
+		p.startAt(a, 1, s.seeds)
+		p.startAt(b, 2, old)
+		p.startAt(c, 3, s.seeds)
+		p.startAt(d, 4, s.seeds)
+		p.wait(maxLag)
+		p.freezeDNS()
+		p.kill(a, b, c, d)
+		p.startAt(x, 2, s.seeds)
+		p.startAt(b, 3, old)
+		p.startAt(d, 4, s.seeds)
+		p.wait(maxLag)
+	})
+}
+
+// a moves with its data directory, and keeps its old address as its name. A node of another deployment, which has the
+// same cluster name, then has that name too. It must not keep b from reaching a.
+func TestAnotherDeploymentTakesAddressOfMovedNode(t *testing.T) {
+	play(t, func(p *planner) {
+		production := p.addSeeds(&service{namespace: "production", firstName: 'a', discovery: byDNS,
+			bootstrapQuorumOption: 2, durable: true}, 2)
+		staging := p.addSeeds(&service{namespace: "staging", firstName: 'p', discovery: byDNS,
+			bootstrapQuorumOption: 1, addrsChange: true}, 1)
+		a, b := production[0], production[1]
+		p.startAt(a, 1, production)
+		p.startAt(b, 2, production)
+		p.wait(settleTime)
+		p.kill(a)
+		p.startAt(staging[0], 1, staging)
+		p.wait(settleTime)
+		p.startAt(a, 3, production)
+		p.add("b is closer to the old address than to the new one", func() {
+			p.network.Delay(ip(2).String(), ip(1).String(), time.Millisecond)
+			p.network.Delay(ip(2).String(), ip(3).String(), 30*time.Millisecond)
+		})
+	})
+}

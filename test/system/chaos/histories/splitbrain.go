@@ -1,0 +1,317 @@
+package histories
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// While the nodes can discover and reach each other, only one cluster accepts writes, and within maxMerge of
+// reconnecting, two clusters merge; see docs/design/failures.md.
+
+// maxMerge is how long a split brain may outlast its cause.
+const maxMerge = time.Minute
+
+// formation is the bootstrap or the recovery of a cluster.
+type formation struct {
+	at          time.Duration
+	cluster     string
+	previous    string // the cluster that it was recovered from, if any
+	coordinator *node
+	founders    []*node // the nodes that took part in a bootstrap
+	visible     []*node // the nodes that the coordinator could discover and reach throughout its attempt
+	falseSeed   bool    // an extra process took part under the name of a seed, whose DNS record was stale
+}
+
+// recordFormation records that n has bootstrapped a cluster with the given node IDs, or has recovered one.
+func (n *node) recordFormation(cluster, previous string, ids []string) {
+	f := &formation{
+		at:          time.Since(n.start),
+		cluster:     strings.TrimLeft(cluster, "0"),
+		previous:    strings.TrimLeft(previous, "0"),
+		coordinator: n,
+	}
+	for _, other := range n.nodes {
+		if id := other.nodeID(); slices.Contains(ids, id) {
+			hasSeedName := slices.ContainsFunc(n.nodes, func(seed *node) bool { return seed.isNamedIn(id) })
+			f.founders = append(f.founders, other)
+			f.falseSeed = f.falseSeed || (other.extra && hasSeedName)
+		}
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	f.visible = n.visible(f.at)
+	n.formations[f.cluster] = f
+	if previous == "" {
+		n.checkBootstrap(f, ids)
+	}
+}
+
+// isNamedIn reports whether a node ID has the host name of n.
+func (n *node) isNamedIn(id string) bool { return strings.HasPrefix(id, n.host+"."+n.service.name) }
+
+// visible returns the nodes that n could discover and reach throughout an attempt that ends now. The caller holds mu.
+func (n *node) visible(now time.Duration) []*node {
+	return slices.DeleteFunc(n.discovered(now, dnsMemory), func(other *node) bool {
+		return n.wasBroken(before(now, maxLag), cut, between(n, other))
+	})
+}
+
+// checkBootstrap checks that the nodes that did not take part in a bootstrap are too few to bootstrap a second
+// cluster. It checks this condition directly, because random faults would rarely produce that cluster. The caller holds
+// mu.
+func (s *service) checkBootstrap(f *formation, ids []string) {
+	if s.discovery != byName {
+		pods := len(f.coordinator.discovered(f.at, pollAge))
+		if 2*len(ids) <= pods {
+			s.fail("no DNS majority in %s: %d of at least %d pods bootstrapped at %.1f s", s.title(), len(ids), pods,
+				f.at.Seconds())
+		}
+		return
+	}
+	if s.isStatic() && len(ids) < s.bootstrapQuorum() {
+		s.fail("no bootstrap quorum in %s: %d of %d seeds bootstrapped, although the rest could be a majority "+
+			"of the %d voters of another cluster", s.title(), len(ids), len(s.seeds), s.targetVoters())
+	}
+	tookPart := func(seed *node) bool { return slices.ContainsFunc(ids, seed.isNamedIn) }
+	for _, n := range f.founders {
+		rest := slices.DeleteFunc(slices.Clone(n.currentSeeds), tookPart)
+		if 2*len(rest) > len(n.currentSeeds) {
+			s.fail("no bootstrap quorum in %s: %s bootstrapped, although %s are a majority of the seeds of %s",
+				s.title(), namesOf(f.founders), namesOf(rest), n.name)
+		}
+	}
+}
+
+// split is evidence that two clusters were alive at the same time.
+type split struct {
+	clusters [2]string
+	span            // both were alive at some point of it
+	merged   bool   // a node left the second cluster for the first
+	text     string // describes the evidence
+}
+
+var clusterID = regexp.MustCompile(`cluster 0*([0-9a-f]{15,16})\b`)
+
+// recordMerge records that a node discarded its entries to join an older cluster. reason is the logged reason, which
+// contains the ID of the older cluster followed by that of the node's own.
+func (s *service) recordMerge(reason string) {
+	ids := clusterID.FindAllStringSubmatch(reason, 2)
+	if len(ids) < 2 {
+		s.fail("unknown merge in %s: %s", s.title(), reason)
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Since(s.start)
+	s.merges = append(s.merges, split{[2]string{ids[0][1], ids[1][1]}, span{now, now}, true,
+		fmt.Sprintf("a cluster with entries merged into an older one at %.1f s", now.Seconds())})
+}
+
+// splits returns the evidence of split brains: a cluster merged into another, or accepted a write between two writes of
+// another. The caller holds mu.
+func (s *service) splits() []split {
+	found := slices.DeleteFunc(slices.Clone(s.merges), func(m split) bool {
+		return s.wasSuperseded(m.clusters[1], m.clusters[0])
+	})
+	clusters := map[string][]write{} // ordered by completion
+	for _, x := range s.writes {
+		clusters[x.cluster] = append(clusters[x.cluster], x)
+	}
+	for _, x := range s.writes {
+		for other, writes := range clusters {
+			next, _ := slices.BinarySearchFunc(writes, x.from, func(y write, t time.Duration) int {
+				return cmp.Compare(y.to, t)
+			})
+			last := next - 1
+			for next < len(writes) && writes[next].from <= x.to {
+				next++
+			}
+			if other == x.cluster || last < 0 || next == len(writes) {
+				continue
+			}
+			found = append(found, split{[2]string{x.cluster, other}, x.span, false,
+				fmt.Sprintf("%s accepted a write on %s at %.1f s, and %s on %s at %.1f s and on %s at %.1f s",
+					x.cluster, x.node.name, x.to.Seconds(), other, writes[last].node.name, writes[last].to.Seconds(),
+					writes[next].node.name, writes[next].to.Seconds())})
+		}
+	}
+	return found
+}
+
+// wasSuperseded reports whether a cluster started before next, and has accepted no write since. Cluster IDs from the
+// same second are ordered randomly, so next can count as older. A surviving non-voter then merges into it, although
+// there was no split brain. The caller holds mu.
+func (s *service) wasSuperseded(cluster, next string) bool {
+	since := s.formations[next].at
+	return s.formations[cluster].at < since &&
+		!slices.ContainsFunc(s.writes, func(x write) bool { return x.cluster == cluster && x.from > since })
+}
+
+// checkSplitBrain returns a violation if there were two clusters where the guarantees allow only one.
+func (s *service) checkSplitBrain() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, evidence := range s.splits() {
+		if reason := s.judgeSplit(evidence); reason != "" {
+			return fmt.Sprintf("split brain in %s: %s, although %s", s.title(), evidence.text, reason)
+		}
+	}
+	return ""
+}
+
+// judgeSplit returns why the guarantees do not allow a split brain, or "" if they do. The caller holds mu.
+func (s *service) judgeSplit(evidence split) string {
+	a := s.lineage(evidence.clusters[0])
+	b := s.lineage(evidence.clusters[1])
+	nodes := s.membersOf(slices.Concat(a, b))
+	obstacles := s.separators()
+	hasFalseSeed := slices.ContainsFunc(slices.Concat(a, b), func(f *formation) bool { return f.falseSeed })
+	if hasFalseSeed {
+		obstacles |= unresolved
+	}
+	cause := cmp.Or(s.formedApart(a, b, nodes, obstacles), s.formedApart(b, a, nodes, obstacles))
+	if cause == nil {
+		return "the second cluster formed while it could discover and reach the first"
+	}
+	healing := before(evidence.from, maxMerge)
+	if cause.at < healing.from && !s.wasBroken(healing, obstacles, among(nodes)) {
+		return fmt.Sprintf("their nodes could discover and reach each other for %v", maxMerge)
+	}
+	if s.isStatic() && !hasFalseSeed && !s.lackedVoters(evidence, cause) {
+		return "the older cluster had enough voters to rule out another"
+	}
+	return ""
+}
+
+// lineage returns the formation of a cluster, followed by those of the clusters that it was recovered from. The caller
+// holds mu.
+func (w *world) lineage(cluster string) (all []*formation) {
+	for f := w.formations[cluster]; f != nil; f = w.formations[f.previous] {
+		all = append(all, f)
+	}
+	return all
+}
+
+// membersOf returns the nodes that have founded one of the clusters, or have written to it. The caller holds mu.
+func (s *service) membersOf(clusters []*formation) []*node {
+	members := map[*node]bool{}
+	for _, f := range clusters {
+		members[f.coordinator] = true
+		for _, n := range f.founders {
+			members[n] = true
+		}
+		for _, x := range s.writes {
+			members[x.node] = members[x.node] || x.cluster == f.cluster
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return !members[n] })
+}
+
+// formedApart returns the latest formation in the lineage own that could not avoid a split from the lineage other, or
+// nil if there is none. That needs an obstacle between their nodes at that time. The coordinator must also have been
+// unable to see any node of the other cluster, unless it recovered from that cluster: a survivor may consent to a
+// recovery, and yet continue with voters that return. The caller holds mu.
+func (s *service) formedApart(own, other []*formation, nodes []*node, obstacles obstacle) *formation {
+	root := other[len(other)-1]
+	isRelated := slices.Contains(own, root)
+	for _, f := range own {
+		if slices.Contains(other, f) || f.at < root.at {
+			break
+		}
+		attempt := before(f.at, maxLag)
+		isUnlistedMember := func(l link) bool {
+			return l.from == f.coordinator && slices.ContainsFunc(s.writes, func(x write) bool {
+				return x.node == l.to && x.to <= f.at && contains(other, x.cluster)
+			})
+		}
+		wasApart := s.wasBroken(attempt, obstacles, among(nodes)) || s.wasBroken(attempt, unlisted, isUnlistedMember)
+		sawOther := slices.ContainsFunc(f.visible, func(n *node) bool { return s.stayedIn(other, n, f.at) })
+		if wasApart && (isRelated || !sawOther) {
+			return f
+		}
+	}
+	return nil
+}
+
+func contains(lineage []*formation, cluster string) bool {
+	return slices.ContainsFunc(lineage, func(f *formation) bool { return f.cluster == cluster })
+}
+
+// stayedIn reports whether one incarnation of n wrote to one of the clusters both before and after an attempt that
+// ended at the given time. The caller holds mu.
+func (s *service) stayedIn(clusters []*formation, n *node, at time.Duration) bool {
+	var id string
+	for _, x := range s.writes {
+		switch {
+		case x.node != n || !contains(clusters, x.cluster):
+		case x.to <= at-attemptTime:
+			id = x.id
+		case x.from >= at:
+			return x.id == id
+		}
+	}
+	return false
+}
+
+// lackedVoters reports whether the older of a static service's clusters had so few voters that the other seeds could
+// form a second one. The caller holds mu.
+func (s *service) lackedVoters(evidence split, cause *formation) bool {
+	older := s.older(evidence.clusters[0], evidence.clusters[1])
+	fewest, _ := s.votersIn(older.cluster, span{cause.at - maxLag, evidence.to + maxLag})
+	_, most := s.votersIn(older.cluster, span{0, evidence.to + maxLag})
+	// A cluster must start with this many voters, so having fewer is no excuse, unless one has left since.
+	initial := min(s.bootstrapQuorum(), s.targetVoters())
+	lostOne := slices.ContainsFunc(s.voterDrops, span{older.at - maxLag, older.at + maxLag}.overlaps)
+	if most < initial && !lostOne {
+		fewest = initial
+	}
+	return s.risksSplitBrain(fewest)
+}
+
+// older returns the older of two clusters. An ID starts with the bootstrap time in seconds, and the rest of it is
+// random. The caller holds mu.
+func (w *world) older(a, b string) *formation {
+	const randomBits = 30
+	second := func(cluster string) uint64 {
+		id, _ := strconv.ParseUint(cluster, 16, 64) // a node has formatted it
+		return id >> randomBits
+	}
+	if cmp.Or(cmp.Compare(second(a), second(b)), cmp.Compare(w.formations[a].at, w.formations[b].at)) < 0 {
+		return w.formations[a]
+	}
+	return w.formations[b]
+}
+
+// awaitMerge gives the sides of a split brain time to merge. It must run before planner.repair, which kills
+// all nodes that are not seeds and would thus hide a cluster that fails to merge.
+func (w *world) awaitMerge() {
+	if !slices.ContainsFunc(w.services, (*service).isSplit) {
+		return
+	}
+	w.logf("the network heals, and DNS recovers")
+	w.heal()
+	w.repairDNS()
+	deadline := time.Now().Add(maxMerge + maxLag)
+	for time.Now().Before(deadline) && slices.ContainsFunc(w.services, (*service).isSplit) {
+		time.Sleep(probeInterval)
+	}
+}
+
+// isSplit reports whether several clusters have accepted writes in the last few seconds.
+func (s *service) isSplit() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clusters := map[string]bool{}
+	since := time.Since(s.start) - maxLag
+	for _, x := range s.writes {
+		if x.to > since {
+			clusters[x.cluster] = true
+		}
+	}
+	return len(clusters) > 1
+}
