@@ -94,6 +94,9 @@ func TestOldAddressOfMovedNodePassesToAnotherDeployment(t *testing.T) {
 				moved := restartAt(c, dir, "n1", "moved")
 				time.Sleep(5 * time.Second)
 				wantLinearizable(t, "k", "v", moved)
+				c.Kill("n1")
+				time.Sleep(5 * time.Second)
+				wantLinearizable(t, "k", "v", moved)
 			})
 		})
 	}
