@@ -47,6 +47,26 @@ func TestNodeWithDataDirectoryRestartsAtNewAddress(t *testing.T) {
 	})
 }
 
+// A new node takes the address, and so the name, of a dead one, which then returns at another address.
+func TestReplacedNodeRejoinsFromNewAddress(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"n1", "n3"} { // the first dials the others, and the last is dialed
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
+				c.Kill(name)
+				successor := c.Start(name, imdgo.WithDataDir(filepath.Join(dir, "successor")))
+				ok(t, successor.Cache.WaitReady(ctx))
+				ok(t, successor.Cache.Set("k", "v"))
+				moved := restartAt(c, dir, name, "moved")
+				c.WaitReady()
+				wantLinearizable(t, "k", "v", moved)
+			})
+		})
+	}
+}
+
 // All nodes stop and restart at new addresses, some of which belonged to other nodes.
 func TestAllNodesRestartAtNewAddresses(t *testing.T) {
 	t.Parallel()

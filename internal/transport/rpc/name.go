@@ -14,7 +14,8 @@ import (
 var errNameInUse = errors.New("a node at another address is connected under this name")
 
 // claimName reports whether the process remote, which has sent h, may use its name. If a process at another address is
-// connected under that name, remote replaces it, unless that process is a member or remote is foreign.
+// connected under that name, remote replaces it, unless remote is foreign, or has not moved while that process is a
+// member. A process that has moved may be the member's predecessor, and needs a connection to learn of its removal.
 func (p *Pool) claimName(h hello, remote transport.Incarnation) bool {
 	pr, isForeign := p.peerElsewhere(h, remote)
 	if pr == nil {
@@ -25,7 +26,8 @@ func (p *Pool) claimName(h hello, remote transport.Incarnation) bool {
 		return true
 	}
 	isMember := p.cfg.IsMember != nil && p.cfg.IsMember(c.remote.ID())
-	if isMember || isForeign {
+	hasMoved := h.dialAddr != h.addr
+	if isForeign || (isMember && !hasMoved) {
 		// Only a request reveals that the connection is dead, which frees the name.
 		_ = pr.send(&Request{to: Recipient{Kind: KindPing}, Done: func([]byte, error) {}}, false)
 		return false

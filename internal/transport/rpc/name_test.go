@@ -67,10 +67,15 @@ func TestMovedMemberKeepsItsName(t *testing.T) {
 	})
 }
 
-func TestMemberKeepsNameOfMovedProcess(t *testing.T) {
+func TestMemberKeepsNameOfMovedForeignProcess(t *testing.T) {
 	withNamesakes(t, func(t *testing.T, _ *network, s *namesakes) {
 		s.member = s.other.incarnation
-		if !s.contact(s.moved) || !s.contact(s.other) {
+		if !s.contact(s.moved) {
+			t.Fatal("no response")
+		}
+		s.node.peer("m", true) // the node has called that name
+		s.node.MarkForeign("m", s.moved.incarnation)
+		if !s.contact(s.other) {
 			t.Fatal("a name that no member holds must go to the process that claims it")
 		}
 		s.wantHolder(t, s.other, s.moved)
