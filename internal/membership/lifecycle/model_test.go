@@ -88,6 +88,22 @@ func TestModelFindsBugs(t *testing.T) {
 	}
 }
 
+// TestModelExcuses checks both sides of the limits within which the model allows the loss of a write.
+func TestModelExcuses(t *testing.T) {
+	for commands, want := range map[string]bool{
+		"cluster abc; restart a":                                            false,
+		"cluster abc; restart ab":                                           true,
+		"cluster ab; restart b; start c; wait 10s":                          false,
+		"cluster ab; isolate a; restart b; start c; wait 10s":               true,
+		"new seeds=abcd; cluster abcd; restart cd; partition a b; wait 29s": false,
+		"new seeds=abcd; cluster abcd; restart cd; partition a b; wait 40s": true,
+	} {
+		if got := origin(t, commands).acknowledged == 0; got != want {
+			t.Errorf("after %s: excused = %v, want %v", commands, got, want)
+		}
+	}
+}
+
 func origin(t *testing.T, commands string) *world {
 	s := newScript(t)
 	for command := range strings.SplitSeq("new seeds=abc; "+commands, ";") {
