@@ -10,9 +10,8 @@ import (
 )
 
 const (
-	// slowRequest is the duration of a request that runs into an instance that does not respond for a second. It is a
-	// little shorter, because the request may start in the middle of that second.
-	slowRequest = 900 * time.Millisecond
+	// slowRequest is how long the first request takes that runs into an instance that does not respond.
+	slowRequest = time.Second
 	// stalenessBound is how long an old value may be served if the cluster is not healthy.
 	stalenessBound = time.Minute
 )
@@ -22,28 +21,28 @@ type span struct{ start, end time.Time }
 // call is a request for a product, with the revision that it read or created.
 type call struct {
 	span
-	instance string
+	process  string // the instance and its process ID
 	id       string
 	revision int64 // 0 if unknown
 	failed   bool
 }
 
-// isPrompt reports whether a request succeeded, and gave no sign of an instance that does not respond.
-func (c call) isPrompt() bool { return !c.failed && c.end.Sub(c.start) < slowRequest }
+func (c call) isSlow() bool { return c.end.Sub(c.start) >= slowRequest }
 
 // history holds what the clients have observed.
 type history struct {
 	updates, reads []call
-	healthy        []span // the successful probes, in order
+	healthy        []span   // the successful probes, in order
+	killed         []string // the processes that may have lost invalidations
 }
 
 // faults returns the periods in which the cluster may not have been healthy. The only evidence of one is a request
-// that failed or took a second. Later updates skip an instance that has fallen behind, and do not wait without a
+// that took a second. Later updates skip an instance that has fallen behind, and do not wait without a
 // leader, so the period lasts until a probe succeeds.
 func (h history) faults() []span {
 	var faults []span
 	for _, c := range slices.Concat(h.updates, h.reads) {
-		if c.isPrompt() {
+		if !c.isSlow() {
 			continue
 		}
 		fault := span{c.start, c.end.Add(stalenessBound)}
@@ -56,15 +55,32 @@ func (h history) faults() []span {
 	return faults
 }
 
+// dueAt returns from when other processes must reflect an update: its return, or the end of the faults that it
+// overlaps. If its invalidation may be lost, or the faults last, that is a minute later.
+func (h history) dueAt(update call, faults []span) time.Time {
+	latest := update.end.Add(stalenessBound)
+	due := update.end
+	for _, fault := range faults {
+		if update.start.Before(fault.end) && update.end.After(fault.start) && fault.end.After(due) {
+			due = fault.end
+		}
+	}
+	mayHaveBeenPending := due.After(update.end) && slices.Contains(h.killed, update.process)
+	if update.failed || mayHaveBeenPending || due.After(latest) {
+		return latest
+	}
+	return due
+}
+
 // verdict is the result of checking a history.
 type verdict struct {
-	excused    int // updates that overlap a fault
+	excused    int // updates that failed, or overlap a fault
 	old        int // reads of an old revision that the guarantee allows
 	violations []string
 }
 
-// check compares each read with the guarantee: it must reflect every update that returned before it started, or, if
-// the update overlaps a fault, a minute before.
+// check compares each read with the guarantee: it must reflect every update that was due when it started, and every
+// update that its own process had completed.
 func (h history) check() verdict {
 	type change struct {
 		call
@@ -73,22 +89,23 @@ func (h history) check() verdict {
 	var v verdict
 	changes, faults := make(map[string][]change), h.faults()
 	for _, update := range h.updates {
-		c := change{update, update.end}
-		overlaps := func(fault span) bool { return update.start.Before(fault.end) && update.end.After(fault.start) }
-		if slices.ContainsFunc(faults, overlaps) {
-			c.due = update.end.Add(stalenessBound)
+		c := change{update, h.dueAt(update, faults)}
+		if c.due.After(update.end) {
 			v.excused++
 		}
 		changes[update.id] = append(changes[update.id], c)
 	}
 	for _, read := range h.reads {
 		missed := func(c change) bool { return c.revision > read.revision && read.start.After(c.end) }
-		overdue := func(c change) bool { return missed(c) && read.start.After(c.due) }
+		overdue := func(c change) bool {
+			isOwn := c.process == read.process && !c.failed
+			return missed(c) && (isOwn || read.start.After(c.due))
+		}
 		i := slices.IndexFunc(changes[read.id], overdue)
 		if i >= 0 {
 			c := changes[read.id][i]
-			text := fmt.Sprintf("%s returned revision %d of %s, %v after %s wrote %d in %v", read.instance,
-				read.revision, read.id, read.start.Sub(c.end), c.instance, c.revision, c.end.Sub(c.start))
+			text := fmt.Sprintf("%s returned revision %d of %s, %v after %s wrote %d in %v", read.process,
+				read.revision, read.id, read.start.Sub(c.end), c.process, c.revision, c.end.Sub(c.start))
 			v.violations = append(v.violations, text)
 		} else if slices.ContainsFunc(changes[read.id], missed) {
 			v.old++
@@ -113,28 +130,36 @@ func (h history) judge(t *testing.T) {
 	}
 }
 
+// Process b reads revision 1 of the tea. Process k is killed, and a probe ends at 2.1 s.
 func TestCheckExcusesOnlyFaults(t *testing.T) {
 	during := func(from, to int) span { return span{time.UnixMilli(int64(from)), time.UnixMilli(int64(to))} }
-	update := func(from, to int) call { return call{span: during(from, to), id: "tea", revision: 2} }
+	update := func(process string, from, to int) call {
+		return call{span: during(from, to), process: process, id: "tea", revision: 2}
+	}
 	slow := call{span: during(0, 1000), id: "cake", revision: 2}
+	failed := call{span: during(0, 10), id: "cake", failed: true}
 	lost := call{span: during(0, 10), id: "tea", revision: 2, failed: true}
 	for _, test := range []struct {
 		name    string
 		updates []call
-		oldRead int // when revision 1 is read, in milliseconds
+		oldRead int // in milliseconds
 		allowed bool
 	}{
-		{"during the update", []call{update(0, 10)}, 9, true},
-		{"after the update", []call{update(0, 899)}, 900, false},
-		{"after a slow update", []call{update(0, 1000)}, 1001, true},
-		{"a minute after a slow update", []call{update(0, 1000)}, 61_001, false},
+		{"during the update", []call{update("a", 0, 10)}, 9, true},
+		{"after the update", []call{update("a", 0, 999)}, 1000, false},
+		{"after a slow update", []call{update("a", 0, 1000)}, 1001, true},
+		{"after its own slow update", []call{update("b", 0, 1000)}, 1001, false},
+		{"after a slow update and a probe", []call{update("a", 0, 1000)}, 2101, false},
+		{"after a slow update and a kill", []call{update("k", 0, 1000)}, 61_000, true},
+		{"a minute after those", []call{update("k", 0, 1000)}, 61_001, false},
 		{"after a lost invalidation", []call{lost}, 60_000, true},
 		{"a minute after a lost invalidation", []call{lost}, 60_011, false},
-		{"while an instance may be skipped", []call{slow, update(1500, 1510)}, 1511, true},
-		{"once the cluster is healthy again", []call{slow, update(2200, 2210)}, 2211, false},
+		{"after another update has failed", []call{failed, update("a", 20, 30)}, 31, false},
+		{"while an instance may be skipped", []call{slow, update("a", 1500, 1510)}, 1511, true},
+		{"once the cluster is healthy again", []call{slow, update("a", 2200, 2210)}, 2211, false},
 	} {
-		read := call{span: during(test.oldRead, test.oldRead+1), id: "tea", revision: 1}
-		v := history{test.updates, []call{read}, []span{during(2000, 2100)}}.check()
+		read := call{span: during(test.oldRead, test.oldRead+1), process: "b", id: "tea", revision: 1}
+		v := history{test.updates, []call{read}, []span{during(2000, 2100)}, []string{"k"}}.check()
 		allowed := len(v.violations) == 0
 		if allowed != test.allowed {
 			t.Errorf("an old response %s: allowed is %v, want %v", test.name, allowed, test.allowed)

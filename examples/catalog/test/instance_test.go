@@ -52,6 +52,9 @@ func startInstances(t *testing.T, databaseURL string) []*instance {
 	return all
 }
 
+// name identifies the current process.
+func (in *instance) name() string { return fmt.Sprintf("%s (process %d)", in.addr, in.Process.Pid) }
+
 func (in *instance) awaitReady(t *testing.T) {
 	imdgotest.Eventually(t, waitTimeout, func() error {
 		_, err := request(http.MethodGet, in.addr, "/startupz", "")

@@ -84,7 +84,7 @@ func (l *load) change(writer *instance, id string) bool {
 		})
 	}
 	readers.Wait()
-	return update.isPrompt() && len(stale) == 0
+	return !update.failed && !update.isSlow() && len(stale) == 0
 }
 
 // probe records that the cluster is healthy if an update on each instance immediately reaches all others. It has a
@@ -119,7 +119,7 @@ func (l *load) send(in *instance, method, id string) (c call, sent bool) {
 	if err != nil && !in.killed.Load() {
 		l.t.Error(err)
 	}
-	return call{span{start, time.Now()}, in.addr, id, revision, err != nil}, true
+	return call{span{start, time.Now()}, in.name(), id, revision, err != nil}, true
 }
 
 func (l *load) record(f func(*history)) {

@@ -26,7 +26,10 @@ func TestPostgreSQL(t *testing.T) {
 	l.awaitProgress()
 
 	lost := killAfterCommit(t, db, all[0])
-	l.record(func(h *history) { h.updates = append(h.updates, lost) })
+	l.record(func(h *history) {
+		h.updates = append(h.updates, lost)
+		h.killed = append(h.killed, lost.process)
+	})
 	l.awaitProgress()
 	all[0].restart(t)
 	l.awaitProgress()
@@ -50,6 +53,7 @@ func TestSQLite(t *testing.T) {
 	defer l.stop()
 	l.awaitProgress()
 	all[0].kill(t)
+	l.record(func(h *history) { h.killed = append(h.killed, all[0].name()) })
 	l.awaitProgress()
 	all[0].restart(t)
 	restartEach(t, l)
@@ -84,7 +88,7 @@ func killAfterCommit(t *testing.T, db postgres, in *instance) call {
 	if err == nil {
 		t.Fatal("the killed instance has acknowledged its update")
 	}
-	return call{span{start, time.Now()}, in.addr, quiet, revision, true}
+	return call{span{start, time.Now()}, in.name(), quiet, revision, true}
 }
 
 // checkInvalidationWasLost makes sure that the cache held the old product, and that nothing removed it.
