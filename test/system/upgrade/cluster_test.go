@@ -42,6 +42,7 @@ type node struct {
 	addr, dir string
 	cmd       *exec.Cmd
 	client    atomic.Pointer[rpc.Client]
+	serving   atomic.Pointer[rpc.Client] // client, from when its process is ready until it is told to stop
 }
 
 // lastPort is below the ephemeral range, because an outgoing connection could otherwise take the port of a
@@ -116,6 +117,7 @@ func (c *cluster) run(r release, nodes ...*node) {
 	c.start(r, nodes...)
 	for _, n := range nodes {
 		must(c.t, n.call("Ready", waitTimeout))
+		n.serving.Store(n.client.Load())
 	}
 }
 
@@ -123,6 +125,7 @@ func (c *cluster) run(r release, nodes ...*node) {
 func (c *cluster) replace(r release, nodes ...*node) {
 	c.t.Helper()
 	for _, n := range nodes {
+		n.serving.Store(nil)
 		must(c.t, n.call("Close", true))
 		n.kill()
 		c.run(r, n)
@@ -137,6 +140,7 @@ func (n *node) call(method string, argument any) error {
 }
 
 func (n *node) kill() {
+	n.serving.Store(nil)
 	subprocess.Kill(n.cmd)
 	n.cmd = nil
 }
@@ -169,16 +173,22 @@ func (c *cluster) written() []string {
 	return slices.Clone(c.acknowledged)
 }
 
-// load writes on all nodes until the test finishes. It also calls the newer release's Trial, so that such
-// calls overlap every change of the protocol version.
+// load writes on all nodes until the test finishes. Only a node that restarts may fail a write. load also calls the
+// newer release's Trial, so that such calls overlap every change of the protocol version.
 func (c *cluster) load() {
 	var writers sync.WaitGroup
 	c.t.Cleanup(writers.Wait)
 	for _, n := range c.nodes {
 		writers.Go(func() {
 			for i := 0; c.t.Context().Err() == nil; i++ {
-				if _ = c.write(n); i%4 == 0 { // a write fails if its node restarts
-					_ = n.call("Trial", true)
+				process := n.serving.Load()
+				err := c.write(n)
+				isRestarting := process == nil || n.serving.Load() != process
+				if err != nil && !isRestarting {
+					c.t.Error(err)
+				}
+				if i%4 == 0 {
+					_ = n.call("Trial", true) // expectRejection and awaitUpgrade check its results
 				}
 				time.Sleep(writeInterval)
 			}
