@@ -37,7 +37,7 @@ func TestSoak(t *testing.T) {
 			t.Logf("round %d: %d requests, %+v", round, s.requests, now)
 			if round <= warmUp {
 				warm = processUsage{max(warm.heap, now.heap), max(warm.goroutines, now.goroutines)}
-			} else if now.heap > warm.heap*115/100 || now.goroutines > warm.goroutines+20 {
+			} else if now.heap > warm.heap*110/100 || now.goroutines > warm.goroutines+10 {
 				// imdgotest itself keeps about a kilobyte per address, and idle workers come and go.
 				t.Fatalf("the process has grown from %+v to %+v", warm, now)
 			}
