@@ -81,7 +81,7 @@ func (l *FaultLog) Record(effect Effect, from time.Time) {
 // Jump records that a clock jumps ahead.
 func (l *FaultLog) Jump(d time.Duration) { l.jumps = append(l.jumps, jump{time.Since(l.start), d}) }
 
-// maxClockCorrection is how long a follower takes to correct its clock. It may be elected meanwhile.
+// maxClockCorrection is how long a follower takes to correct its clock. It may be elected in that time.
 const maxClockCorrection = time.Second
 
 // jumped returns by how much jumps may have shortened a TTL that ran during p.
