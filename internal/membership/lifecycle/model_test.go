@@ -282,13 +282,18 @@ func (w *world) noteBootstrap(n *node) {
 }
 
 // noteRestart excuses it if half of the voters have lost their data, and n abandons the cluster after it has waited
-// for an unreachable survivor. An initial voter that gives up before it has received any entries counts as crashed; see
-// testdata/initial_voters.txt.
+// for an unreachable survivor. An initial voter counts as crashed if it gives up before it has received any entries, or
+// has not started after 10 s without a leader; see testdata/initial_voters.txt.
 func (w *world) noteRestart(n *node, reason error) {
 	_, abandons := reason.(LossError)
-	hasWaited := w.now.Sub(n.machine.leaderlessSince) >= 30*time.Second
+	waited := w.now.Sub(n.machine.leaderlessSince)
+	for _, id := range w.intact {
+		if voter := w.node(id.Name()); abandons && voter.ID != id && waited >= 10*time.Second {
+			w.noteCrash(voter)
+		}
+	}
 	switch {
-	case abandons && hasWaited && 2*len(w.intact) <= w.voters && w.countMissed(n) > 0:
+	case abandons && waited >= 30*time.Second && 2*len(w.intact) <= w.voters && w.countMissed(n) > 0:
 		w.acknowledged = 0
 	case n.log.last.Index == 0 && slices.Contains(w.intact, n.ID):
 		w.noteCrash(n)
