@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -190,7 +191,7 @@ func (s *service) awaitRecovery(repaired time.Duration) (problem string) {
 			return ""
 		}
 		time.Sleep(time.Second)
-		limit := s.recoveryLimit(repaired, ids)
+		limit := max(s.recoveryLimit(repaired, ids), s.replicaLimit(repaired, problem))
 		if time.Since(s.start) >= repaired+limit {
 			return fmt.Sprintf("no recovery of %s: %v after everything was repaired, %s", s.title(), limit, problem)
 		}
@@ -224,6 +225,22 @@ func (s *service) recoveryLimit(repaired time.Duration, ids []string) time.Durat
 		return maxRecovery
 	}
 	return maxResume
+}
+
+// replicaLimit returns how long the service may take to recover if the problem is a partition whose replicas may still
+// return with their data directories, and otherwise 0.
+func (s *service) replicaLimit(repaired time.Duration, problem string) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isAwaited := func(e exit) bool {
+		removedAt, isRemoved := s.removed[e.id]
+		return !isRemoved || removedAt > repaired
+	}
+	lacksReplicas := strings.Contains(problem, "waiting for partition replicas")
+	if s.durable && lacksReplicas && slices.ContainsFunc(s.exits, isAwaited) {
+		return s.deadTimeout + maxResume
+	}
+	return 0
 }
 
 // checkHealth checks that all members are ready, and belong to one cluster that accepts writes. It returns

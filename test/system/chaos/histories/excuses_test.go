@@ -319,6 +319,22 @@ func TestRecoveryLimit(t *testing.T) {
 	}
 }
 
+func TestReplicaLimit(t *testing.T) {
+	const repaired, problem = 100 * sec, "waiting for partition replicas"
+	r := newRecord(&service{durable: true})
+	r.lose(90*sec, r.e)
+	if got := r.replicaLimit(repaired, problem); got != r.deadTimeout+maxResume {
+		t.Errorf("with a dead member, replicaLimit() = %v", got)
+	}
+	if got := r.replicaLimit(repaired, "no leader"); got != 0 {
+		t.Errorf("for another problem, replicaLimit() = %v", got)
+	}
+	r.removed["e1"] = repaired
+	if got := r.replicaLimit(repaired, problem); got != 0 {
+		t.Errorf("once the member is removed, replicaLimit() = %v", got)
+	}
+}
+
 // A fault is an obstacle only between the nodes that it affects.
 func TestRecordLinks(t *testing.T) {
 	r := newRecord(&service{discovery: byName})
