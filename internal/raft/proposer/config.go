@@ -80,7 +80,7 @@ type Role interface {
 	ExpiryGroups() int
 	// AwaitsCommit reports whether the process with the given client ID learns its results only from a commit notice.
 	AwaitsCommit(origin uint64) bool
-	// CommitNoticeDelay returns how long the queue must stay empty before a commit notice that no caller awaits is sent.
+	// CommitNoticeDelay returns how long the queue must stay empty before an unawaited commit notice is sent.
 	CommitNoticeDelay() time.Duration
 }
 
