@@ -41,12 +41,18 @@ func (m *Machine) stepLeaderless(e Event) {
 		switch {
 		case m.wasReplaced(s):
 			m.restart(ErrReplaced)
-		case s.any(func(r Peer) bool { return r.Cluster == m.cluster && r.Leader == r.ID && !r.KnowsSender }):
-			m.restart(errs.ErrRemoved) // only the leader can tell: a follower may lack the entry that adds this node
+		case m.wasRemoved(s):
+			m.restart(errs.ErrRemoved)
 		default:
 			m.judgeQuorum(s)
 		}
 	}
+}
+
+// wasRemoved reports whether the leader's configuration lacks this node. Only the leader can tell: a follower may lack
+// the entry that adds it.
+func (m *Machine) wasRemoved(s *survey) bool {
+	return s.any(func(r Peer) bool { return r.Cluster == m.cluster && r.Leader == r.ID && !r.KnowsSender })
 }
 
 // judgeQuorum decides whether to wait for an election, to recover, or to abandon the cluster.

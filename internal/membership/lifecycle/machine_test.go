@@ -105,6 +105,20 @@ func TestStoppedNodeRejectsRequests(t *testing.T) {
 	expect(t, "Tick", s.send(Tick{}), nil)
 }
 
+// A node that has applied its own removal normally rejoins as it is. One that has moved first takes a new name, because
+// another node may have its old address.
+func TestRemovedNodeRejoinsOnlyUnderItsAddress(t *testing.T) {
+	for address, want := range map[string]State{"b": Joining, "x": Stopped} {
+		s := newSubject("abc", a1, b1, c1)
+		s.cfg.Address = address
+		s.Members = []transport.NodeID{a1, restarted(b1), c1}
+		s.Voters = s.Members
+		actions := s.round(s.response(a1, Peer{Cluster: 7, Leader: a1}))
+		expect(t, "the state at "+address, s.state, want)
+		expect(t, "a join from "+address, has[Join](actions), want == Joining)
+	}
+}
+
 func TestPollDelays(t *testing.T) {
 	s := newSubject("abc")
 	s.wait(time.Minute)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -109,10 +110,14 @@ func (m *Machine) stepJoining(e Event) {
 		}
 	case Polled:
 		s := m.survey(&e)
+		hasMoved := m.cfg.Address != m.cfg.Self.Name()
+		madeProgress := m.local.Leader != "" || m.isMember() // Raft did, during the poll
 		switch r, ok := s.find(s.followsOwnLeader); {
+		case hasMoved && !madeProgress && m.wasRemoved(s):
+			m.restart(errs.ErrRemoved) // under its old name, it would replace the node that now has that address
 		case ok:
 			m.join(r)
-		case m.local.Leader != "" || m.isMember(): // Raft made progress during the poll
+		case madeProgress:
 		case s.any(func(r Peer) bool { return s.isNeededBy(r) && s.isViable(r) }):
 			// A restart would count as the loss of a voter, and could make that member drop its data.
 			m.role.awaited = len(m.local.Voters) > 0
