@@ -44,11 +44,14 @@ func (s *sessions) logIn(ctx context.Context, user string) (token string, err er
 
 // find returns the session for a token. Each use extends the session.
 func (s *sessions) find(ctx context.Context, token string) (Session, error) {
-	session, err := s.byToken.Get(ctx, token)
+	entry, err := s.byToken.GetEntry(ctx, token)
+	if errors.Is(err, imdgo.ErrNotFound) { // the replica may lag behind a login on another instance
+		entry, err = s.byToken.GetEntry(ctx, token, imdgo.Linearizable)
+	}
 	if errors.Is(err, imdgo.ErrNotFound) {
 		return Session{}, errLoggedOut
 	}
-	return session, err
+	return entry.Value, err
 }
 
 // buy adds an item to the user's cart. After a double click, two instances may change the session

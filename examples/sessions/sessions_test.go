@@ -152,3 +152,30 @@ func TestHTTP(t *testing.T) {
 		}
 	}
 }
+
+// A user's next request may reach another instance before the session has been applied there.
+func TestLoginIsFoundOnEveryInstance(t *testing.T) {
+	testtier.Standard(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		var services []*sessions
+		for _, n := range c.Nodes() {
+			s, err := newSessions(n.Cache)
+			if err != nil {
+				t.Fatal(err)
+			}
+			services = append(services, s)
+		}
+		c.Delay("n1", "n2", 5*time.Millisecond)
+		c.Delay("n2", "n3", 5*time.Millisecond)
+		for i := range 30 {
+			token, err := services[i%3].logIn(t.Context(), "ada")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, err := services[(i+1)%3].find(t.Context(), token); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}
