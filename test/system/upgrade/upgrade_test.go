@@ -85,7 +85,8 @@ func (c *cluster) roll(random *rand.Rand, to release, step func(done, left []*no
 func TestEarlierReleases(t *testing.T) {
 	refs := strings.Fields(*releaseRefs)
 	if len(refs) == 0 {
-		tags, err := run(root, "git", "tag", "--list", "--sort=version:refname", "v1.*")
+		// The suffix sorts candidates before their release.
+		tags, err := run(root, "git", "-c", "versionsort.suffix=-", "tag", "--list", "--sort=version:refname", "v1.*")
 		if refs = strings.Fields(tags); err != nil || len(refs) == 0 {
 			t.Skip("the repository has no tag of a release")
 		}
