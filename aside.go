@@ -56,12 +56,12 @@ func (a *Aside[K, V]) Get(key K) (value V, found bool) { return a.loader.Get(key
 // Fill offers the cache a value that the caller has read from the source, after a miss of [Aside.Get] on this
 // node. It waits at most 100 ms for the cluster, and the caller may modify the value afterwards.
 //
-// Fill stores the value unless it may be old, because the key or one of the value's tags has changed since
-// the key's oldest unmatched miss. A key that stops changing is cached again within [WithTimeout], and
-// usually after a few fills. A value that the cluster cannot take stays on this node, as in [Map.GetOrLoad].
+// Fill drops the value if the key, or one of the value's tags, has changed since a miss that is still waiting
+// for its Fill. A key that stops changing is cached again within [WithTimeout], and usually after a few
+// fills. A value that the cluster cannot take stays on this node, as in [Map.GetOrLoad].
 //
-// Fill cannot warm a cache, or write through. Without an unmatched miss, the value may be older or newer
-// than the cached one. Fill then stores nothing, and invalidates the key unless it can confirm that the cache
+// Fill cannot warm a cache, or write through. Without a preceding miss, the value may be older or newer than
+// the cached one. Fill then stores nothing, and invalidates the key unless it can confirm that the cache
 // holds the same value. Frequent calls of this kind log the event fill_without_miss.
 //
 // Fill returns no error. [Stats] counts dropped values as DiscardedLoads, and failures, such as a value that

@@ -10,9 +10,9 @@ import (
 
 // Cluster is an operator's view of all nodes. It is safe for concurrent use.
 //
-// Methods without a context report what this node knows, and do not contact other nodes. Their
-// results belong to the caller. Methods that take a member accept its NodeID, its name in the
-// console, its address, or its host, which must match exactly one member.
+// Methods without a context report what this node knows, and do not contact other nodes, so their data about
+// those may be a few seconds old. Their results belong to the caller. Methods that take a member accept its
+// NodeID, its name in the console, its address, or its host, which must match exactly one member.
 type Cluster struct{ cache *Cache }
 
 // Cluster returns the API for inspecting and managing the whole cluster. Package admin serves it
@@ -22,15 +22,13 @@ func (c *Cache) Cluster() *Cluster { return &Cluster{c} }
 // Members returns all members, including unreachable ones. The result is empty until this node belongs to a
 // cluster.
 //
-// The data is the leader's, and at most 2 s old, although on a non-voter, lag and memory usage can be older.
-// Without a known leader, Members returns this node's own view.
+// The data comes from the leader. Without a known leader, Members returns this node's own view.
 func (c *Cluster) Members() []monitor.Member {
 	return c.cache.status.Members()
 }
 
-// Problems returns everything that is wrong with the cluster, and nothing if it is healthy. Severe
-// problems come first, then warnings, and last the data losses of the past hour, which are also
-// warnings. Problems of other nodes are at most 2 s old.
+// Problems returns everything that is wrong with the cluster, and nothing if it is healthy. Severe problems
+// come first, then warnings, and last the data losses of the past hour, which are also warnings.
 func (c *Cluster) Problems() []monitor.Problem {
 	return c.cache.status.Problems()
 }
@@ -39,10 +37,9 @@ func (c *Cluster) Problems() []monitor.Problem {
 // node, and then waits for new ones until ctx is done or the cache is closed. Pass 0 for all
 // events. If ctx is already done, Events yields the stored events and returns.
 //
-// A node keeps the cluster's last thousand events in memory, including those of nodes that have
-// died; restarting all nodes discards them. An event from another node arrives within about two
-// seconds. A consumer that falls more than a thousand events behind sees a gap in Seq. Each node
-// records at most 30 events with the same name per minute, and only logs the rest.
+// A node keeps the cluster's recent events in memory, including those of nodes that have died; restarting all
+// nodes discards them. A consumer that falls too far behind sees a gap in Seq. Events that repeat often are
+// only logged. docs/limits.md has the numbers.
 func (c *Cluster) Events(ctx context.Context, after uint64) iter.Seq[monitor.Event] {
 	return c.cache.status.Events(guard.Context(ctx), after)
 }
@@ -52,15 +49,13 @@ func (c *Cluster) Metrics() []monitor.Metric {
 	return c.cache.status.Metrics()
 }
 
-// Maps returns all maps, sorted by name. A map exists from its first write. Statistics from other
-// nodes are at most 2 s old.
+// Maps returns all maps, sorted by name. A map exists from its first write.
 func (c *Cluster) Maps() []monitor.Map {
 	return c.cache.status.Maps()
 }
 
-// Partitions returns the partitions that hold the partitioned maps. The result is empty until a
-// node has used a partitioned map. The data is the leader's, and at most 2 s old while there is a
-// leader.
+// Partitions returns the partitions that hold the partitioned maps. The result is empty until a node has used
+// a partitioned map. The data comes from the leader.
 func (c *Cluster) Partitions() []monitor.Partition {
 	return c.cache.status.Partitions()
 }
@@ -89,13 +84,13 @@ func (c *Cluster) Drop(ctx context.Context, name string) error {
 	return c.cache.manager.Drop(guard.Context(ctx), name)
 }
 
-// TransferLeadership transfers the leadership to the given member, or, if to is empty, to the voter
-// with the most complete log. It returns when this node knows the new leader. Writes continue while
-// the target catches up, and then pause for a few milliseconds.
+// TransferLeadership transfers the leadership to the given member, or, if to is empty, to the voter with the
+// most complete log. It returns when this node knows the new leader. Writes continue while the target catches
+// up, and then pause briefly.
 //
-// A leader attempts one transfer per voter and term; a failed attempt pauses writes for at most
-// four seconds. TransferLeadership returns [ErrRejected] if the target is not a voter or an attempt
-// has already failed in this term, and [ErrTimeout] if no target responds and catches up in time.
+// A leader attempts one transfer per voter and term; a failed attempt may pause writes for seconds.
+// TransferLeadership returns [ErrRejected] if the target is not a voter or an attempt has already failed in
+// this term, and [ErrTimeout] if no target responds and catches up in time.
 func (c *Cluster) TransferLeadership(ctx context.Context, to string) error {
 	return c.cache.manager.TransferLeadership(guard.Context(ctx), to)
 }

@@ -20,7 +20,7 @@ import (
 // DefaultPort is the port of an address that does not specify one.
 const DefaultPort = discovery.DefaultPort
 
-// WithMembers sets the seeds: the addresses of the nodes that form the cluster. Pass the same list to all
+// WithMembers lists the addresses of the nodes that form the cluster, called seeds. Pass the same list to all
 // nodes, which can then start in any order. An address is host or host:port, where host is a name or an IP
 // address and the port defaults to 6701. Empty addresses and surrounding spaces are ignored.
 //
@@ -59,8 +59,8 @@ func WithMembers(addrs ...string) Option {
 // [WithMembers]. An empty host or 0.0.0.0 listens on all interfaces, and port 0 selects a free
 // port. Other nodes still dial the listed address. Nodes with different ports can share a machine.
 //
-// Without WithMembers, the node bootstraps a new cluster, which others join by listing its address.
-// It first waits 2.5 s in case an existing cluster contacts it, unless the port is 0.
+// Without WithMembers, the node bootstraps a new cluster, which others join by listing its address. It first
+// waits a few seconds in case an existing cluster contacts it, unless the port is 0.
 func WithBindAddr(addr string) Option {
 	addr = strings.Clone(strings.TrimSpace(addr))
 	return option(func(s *config.Config) error {
@@ -100,8 +100,8 @@ func WithAdvertiseAddr(addr string) Option {
 // temporarily, while there are fewer than n voters.
 //
 // With a static list, n must be more than half of its length, and at most all of it. The option can only
-// raise the default, which intersects every majority of the voters: with the default of [WithMaxVoters], a
-// majority of the list, or all but two of seven or more addresses.
+// raise the default, which is already safe. Unless you set [WithMaxVoters], that is a majority of the list,
+// or all but two of seven or more addresses.
 func WithBootstrapQuorum(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 {
@@ -210,9 +210,9 @@ func WithDeadMemberTimeout(d time.Duration) Option {
 // cluster restarts empty in that case. Do not use it if a deleted entry must stay deleted, such as
 // the session of a user who has logged out.
 //
-// The survivor with the most recent state takes over, even if it is a non-voter and has missed
-// writes, and the crashed nodes rejoin it. Set the option on all nodes. It delays a cluster's first
-// start by 2.5 s, because an empty node waits in case a survivor contacts it.
+// The survivor with the most recent state takes over, even if it is a non-voter and has missed writes, and
+// the crashed nodes rejoin it. Set the option on all nodes. It delays a cluster's first start by a few
+// seconds, because an empty node waits in case a survivor contacts it.
 func WithUncleanRecovery() Option {
 	return option(func(s *config.Config) error {
 		s.Membership.UncleanRecovery = true

@@ -124,8 +124,8 @@ func ParseBookmark(s string) (Bookmark, error) {
 	return b, nil
 }
 
-// After returns a [ReadOption] that makes a read wait until it can see everything that the bookmark
-// covers.
+// After returns a [ReadOption] that makes a read wait until it can see everything that the bookmark covers.
+// Pass it to [Map.GetEntry] to read a client's own writes on another node; see [Bookmark].
 func After(b Bookmark) ReadOption { return after{b} }
 
 // maxBookmark is the maximum length of an encoded bookmark: 16 digits, a hyphen, 20 digits, and the

@@ -240,8 +240,8 @@ func (v SchemaVersion) applyMap(s *kv.MapOptions) error {
 // MaxEntries is a [MapOption] that limits the number of entries in a map. It must be at least 1;
 // MaxEntries(math.MaxInt) means no limit.
 //
-// A write to a full map evicts other entries of that map, or returns [ErrFull] under [NoEviction].
-// If the limit is lowered, the excess entries are evicted in batches of a few thousand.
+// A write to a full map evicts other entries of that map, or returns [ErrFull] under [NoEviction]. If the
+// limit is lowered, the excess entries are evicted gradually.
 type MaxEntries int
 
 func (m MaxEntries) applyMap(s *kv.MapOptions) error {
