@@ -82,28 +82,34 @@ type Cluster interface {
 // ErrNotRunning is the error of Stop and Leave for a node without a process.
 var ErrNotRunning = errors.New("the node is not running")
 
-// loggedCluster is a [Cluster] that records the faults of its links, and the jumps of its clocks.
+// loggedCluster is a [Cluster] that records the faults of its links, the jumps of its clocks, and its failpoints.
 type loggedCluster struct {
 	Cluster
-	log *workload.FaultLog
+	log        *workload.FaultLog
+	failpoints int // the number of calls of SetFailpoint
 }
 
-func (c loggedCluster) CutOneWay(from, to string) {
+func (c *loggedCluster) SetFailpoint(fp Failpoint) {
+	c.failpoints++
+	c.Cluster.SetFailpoint(fp)
+}
+
+func (c *loggedCluster) CutOneWay(from, to string) {
 	c.log.Cut(from, to)
 	c.Cluster.CutOneWay(from, to)
 }
 
-func (c loggedCluster) Heal() {
+func (c *loggedCluster) Heal() {
 	c.Cluster.Heal()
 	c.log.Heal()
 }
 
-func (c loggedCluster) Reset(a, b string) {
+func (c *loggedCluster) Reset(a, b string) {
 	c.Cluster.Reset(a, b)
 	c.log.Reset(a, b)
 }
 
-func (c loggedCluster) Jump(node string, d time.Duration) {
+func (c *loggedCluster) Jump(node string, d time.Duration) {
 	c.log.Jump(d)
 	c.Cluster.Jump(node, d)
 }

@@ -15,12 +15,15 @@ import (
 // maxElectionTime is how long an election may take.
 const maxElectionTime = 5 * time.Second
 
+// maxHealingTime is how long a cluster may take to heal after a disruption.
+const maxHealingTime = time.Minute
+
 // MaxDelay is the maximum delay of a link in each direction.
 const MaxDelay = 100 * time.Millisecond
 
 // Injector injects random faults into a cluster. It is not safe for concurrent use.
 type Injector struct {
-	cluster      Cluster
+	cluster      *loggedCluster
 	run          *workload.Run
 	rand         *rand.Rand
 	meanDuration time.Duration // the mean duration of a fault
@@ -43,20 +46,22 @@ type Injector struct {
 	recoveringNode     string
 	dataLosses         []workload.DataLoss
 	outages            []workload.Outage
-	extraDead          bool   // extraNode was killed permanently, and may still be a member
-	noActiveFault      bool   // no other fault is active
-	hadGrayFailure     bool   // a gray failure has occurred in this run
-	bursts             int    // the number of bursts of misses in this run
-	hadLaggingTransfer bool   // transferToLaggingVoter has run
-	userSelected       bool   // the user selected the faults; see Only
-	failure            string // the first violation that a fault observed; empty if none
+	activeEffect       workload.Effect // the worst effect of the active faults
+	lastDisruption     time.Time       // when the last disruption was repaired
+	extraDead          bool            // extraNode was killed permanently, and may still be a member
+	noActiveFault      bool            // no other fault is active
+	hadGrayFailure     bool            // a gray failure has occurred in this run
+	bursts             int             // the number of bursts of misses in this run
+	hadLaggingTransfer bool            // transferToLaggingVoter has run
+	userSelected       bool            // the user selected the faults; see Only
+	failure            string          // the first violation that a fault observed; empty if none
 }
 
 // New returns an Injector whose faults last for meanDuration on average. extra holds the capabilities that
 // the workloads add to those of the cluster.
 func New(c Cluster, run *workload.Run, r *rand.Rand, meanDuration time.Duration, extra Capability) *Injector {
 	in := &Injector{
-		cluster:      loggedCluster{c, run.Faults},
+		cluster:      &loggedCluster{Cluster: c, log: run.Faults},
 		run:          run,
 		rand:         r,
 		meanDuration: meanDuration,
@@ -100,14 +105,18 @@ func (in *Injector) Run(ctx context.Context) map[string]int {
 	for ctx.Err() == nil && len(in.faults) > 0 {
 		var repairs []func()
 		since := time.Now()
-		effect := workload.NoEffect
+		in.activeEffect = workload.NoEffect
 		for range 1 + in.rand.IntN(2) {
 			f := in.faults[in.rand.IntN(len(in.faults))]
 			in.logDetails = nil
 			start := time.Now()
 			in.noActiveFault = len(repairs) == 0
-			effect = max(effect, f.effect()) // even an attempt that fails may have halted a node
-			if repair, ok := f.inject(in); ok {
+			failpoints := in.cluster.failpoints
+			repair, ok := f.inject(in)
+			if ok || in.cluster.failpoints > failpoints { // even an attempt that fails may have halted a node
+				in.activeEffect = max(in.activeEffect, f.effect())
+			}
+			if ok {
 				repairs = append(repairs, repair)
 				if f.name != "failpoint" { // fireFailpoint counts its own faults
 					in.count(f.name, start)
@@ -120,8 +129,11 @@ func (in *Injector) Run(ctx context.Context) map[string]int {
 		}
 		in.logDetails = nil
 		in.logFault("repaired", time.Now())
+		if in.activeEffect >= workload.Disruption {
+			in.lastDisruption = time.Now()
+		}
 		in.removeExtraNode()
-		in.run.Faults.Record(effect, since)
+		in.run.Faults.Record(in.activeEffect, since)
 		in.sleep(ctx, in.meanDuration/2)
 	}
 	for _, a := range in.cluster.Names() {
@@ -216,16 +228,27 @@ func (in *Injector) killAfterCommit(node string) {
 	in.cluster.Kill(node)
 }
 
-func (in *Injector) stop(node string)  { in.shutDown(node, in.cluster.Stop) }
-func (in *Injector) leave(node string) { in.shutDown(node, in.cluster.Leave) }
+func (in *Injector) stop(node string)  { in.shutDown(node, in.cluster.Stop, in.isImpaired()) }
+func (in *Injector) leave(node string) { in.shutDown(node, in.cluster.Leave, in.isImpaired()) }
 
-// shutDown ends a node gracefully, and records a violation if that fails without an excuse.
-func (in *Injector) shutDown(node string, end func(node string) error) {
+// isImpaired reports whether another fault is active, and has an effect.
+func (in *Injector) isImpaired() bool {
+	return !in.noActiveFault && in.activeEffect > workload.NoEffect
+}
+
+// shutDown ends a node gracefully, and reports whether that timed out with an excuse. It records any other failure as
+// a violation.
+func (in *Injector) shutDown(node string, end func(node string) error, duringFault bool) (timedOut bool) {
 	start := time.Now()
 	err := end(node)
-	if err != nil && !mayTimeOut(err, time.Since(start), !in.noActiveFault) {
-		in.fail("%s failed to shut down after %.1f s: %v", node, time.Since(start).Seconds(), err)
+	if err == nil {
+		return false
 	}
+	if mayTimeOut(err, time.Since(start), duringFault) {
+		return true
+	}
+	in.fail("%s failed to shut down after %.1f s: %v", node, time.Since(start).Seconds(), err)
+	return false
 }
 
 // mayTimeOut reports whether err may end a shutdown: another fault has kept the node from handing over its
@@ -274,11 +297,12 @@ func (in *Injector) tryMarkRecovering(node string) bool {
 // cluster would keep a member that never returns.
 func (in *Injector) removeExtraNode() {
 	for in.recoveringNode == extraNode {
-		err := in.cluster.Leave(extraNode)
-		if err == nil {
-			in.recoveringNode = ""
-		} else {
+		mayBeHealing := time.Since(in.lastDisruption) < maxHealingTime
+		timedOut := in.shutDown(extraNode, in.cluster.Leave, mayBeHealing)
+		if timedOut {
 			in.cluster.Start(extraNode)
+		} else {
+			in.recoveringNode = ""
 		}
 	}
 }

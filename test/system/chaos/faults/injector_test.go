@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -28,8 +29,46 @@ func TestShutdownFailsOnlyAfterWaitingForAFault(t *testing.T) {
 	}
 }
 
-func TestMildFaultsExist(t *testing.T) {
-	for name := range mildFaults {
+// stuckCluster is a cluster in which Leave fails with err after 30 s.
+type stuckCluster struct {
+	Cluster
+	err    error
+	leaves int
+}
+
+func (*stuckCluster) Start(string) {}
+
+func (c *stuckCluster) Leave(string) error {
+	c.leaves++
+	time.Sleep(30 * time.Second)
+	return c.err
+}
+
+func TestExtraNodeLeavesOnceTheClusterHasHealed(t *testing.T) {
+	for name, c := range map[string]struct {
+		err             error
+		sinceDisruption time.Duration
+		wantLeaves      int // the last one is the violation
+	}{
+		"timeouts after a disruption": {context.DeadlineExceeded, 0, 3},
+		"a timeout a minute later":    {context.DeadlineExceeded, time.Minute, 1},
+		"another error":               {imdgo.ErrClosed, 0, 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cluster := &stuckCluster{err: c.err}
+			in := &Injector{cluster: &loggedCluster{Cluster: cluster}, recoveringNode: extraNode,
+				lastDisruption: time.Now().Add(-c.sinceDisruption)}
+			in.removeExtraNode()
+			if cluster.leaves != c.wantLeaves || in.Failure() == "" {
+				t.Errorf("%s: got violation %q after %d calls, want one after %d", name, in.Failure(), cluster.leaves,
+					c.wantLeaves)
+			}
+		})
+	}
+}
+
+func TestFaultsWithEffectsExist(t *testing.T) {
+	for name := range effects {
 		if !slices.ContainsFunc(all, func(f fault) bool { return f.name == name }) {
 			t.Errorf("there is no fault %q", name)
 		}

@@ -20,12 +20,15 @@ type fault struct {
 	inject func(*Injector) (repair func(), ok bool)
 }
 
-// mildFaults maps the names of some faults to their effects. The others have the effect [workload.Disruption].
-var mildFaults = map[string]workload.Effect{
+// effects maps the names of some faults to their effects. The others have the effect [workload.Disruption].
+var effects = map[string]workload.Effect{
 	"wall clock set":    workload.NoEffect,
 	"clock drifts":      workload.NoEffect,
 	"clock jumps":       workload.NoEffect,
 	"needless recovery": workload.NoEffect,
+
+	"link delayed": workload.Delay,
+	"reads slow":   workload.Delay,
 
 	"node killed":   workload.Restart,
 	"leader killed": workload.Restart,
@@ -35,11 +38,14 @@ var mildFaults = map[string]workload.Effect{
 	"leadership transferred":                      workload.Restart,
 	"node left":                                   workload.Restart,
 	"node joined":                                 workload.Restart,
+
+	"all memory lost":        workload.MajorityLoss,
+	"all nodes but one lost": workload.MajorityLoss,
 }
 
 func (f fault) effect() workload.Effect {
-	effect, isMild := mildFaults[f.name]
-	if !isMild {
+	effect, isListed := effects[f.name]
+	if !isListed {
 		return workload.Disruption
 	}
 	return effect

@@ -39,6 +39,11 @@ func expect(t *testing.T, name string, w Workload, run *Run, h history, want str
 	}
 }
 
+// runAfter returns a simulated run that starts with a fault.
+func runAfter(effect Effect) *Run {
+	return &Run{InProcess: true, Start: epoch, Faults: &FaultLog{faults: []fault{{period{0, 1}, effect}}}}
+}
+
 var linearizableRead = call.Consistency{Linearizable: true}
 
 // write and read return calls on a stream with one key.
@@ -91,6 +96,15 @@ func TestOnlyUnreadableNodesMissEntries(t *testing.T) {
 		h.add("a", 3, 4, read(call.Consistency{}), call.Result{Outcome: call.Absent, Unreadable: unreadable})
 		expect(t, "a local miss", &streams{}, nil, h, wantViolation)
 	}
+}
+
+func TestFinalReadsMissNothing(t *testing.T) {
+	final := read(call.Consistency{})
+	final.Timeout = finalTimeout
+	var h history
+	h.add("a", 1, 2, write(1), call.Result{})
+	h.add("a", 3, 4, final, call.Result{Outcome: call.Absent, Unreadable: true})
+	expect(t, "a final miss", &streams{}, nil, h, "want at least 1")
 }
 
 func TestStreamsFindTornSnapshots(t *testing.T) {

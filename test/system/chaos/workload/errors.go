@@ -11,40 +11,53 @@ import (
 
 // VerifyErrors checks that no call has failed with an error that a fault cannot explain, and that the final calls have
 // succeeded.
-func (w *Recorder) VerifyErrors() *Violation { return checkErrors(w.events) }
+func (w *Recorder) VerifyErrors() *Violation { return checkErrors(w.run, w.events) }
 
-func checkErrors(calls []*Event) *Violation {
+func checkErrors(run *Run, calls []*Event) *Violation {
 	for _, e := range calls {
 		switch {
 		case e.Result.Outcome <= call.Absent:
-		case e.failedWith(imdgo.ErrFull) && e.Call.Map != call.Evictable:
+		case e.failedWith(imdgo.ErrFull) && storesValue(e) && e.Call.Map != call.Evictable:
 		case e.Call.Timeout == finalTimeout:
 			return violation(fmt.Sprintf("%v failed although all nodes were ready", e.Call.Kind), e)
-		case !mayFail(e):
+		case !mayFail(run, e):
 			return violation(fmt.Sprintf("%v failed with an unexpected error", e.Call.Kind), e)
 		}
 	}
 	return nil
 }
 
-// mayFail reports whether the error of a call is documented for a cluster with a fault.
-func mayFail(e *Event) bool {
-	switch {
-	case e.Result.Stopped:
+// storesValue reports whether a call is a write that may need memory.
+func storesValue(e *Event) bool {
+	switch e.Call.Kind {
+	case call.Set, call.SetMany, call.SetIfAbsent, call.SetIfVersion, call.Update, call.Increment, call.Rewrite:
 		return true
-	case e.failedWith(imdgo.ErrClosed): // the node has stopped by itself
+	}
+	return false
+}
+
+// mayFail reports whether the error of a call is documented for a cluster with a fault.
+func mayFail(run *Run, e *Event) bool {
+	switch {
+	case e.failedWith(imdgo.ErrClosed):
+		return e.Result.Stopped
+	case !run.InProcess && (e.Result.Stopped || e.Result.Outcome == call.Unknown): // a full disk, or no response
+		return true
+	case isInvalidation(e):
 		return false
+	case isLoad(e) && call.IsAside(e.Call.Map): // only the harness's own query can fail
+		return e.failedWith(context.DeadlineExceeded)
+	case isLoad(e):
+		return e.failedWith(imdgo.ErrTimeout)
 	case e.failedWith(imdgo.ErrStale):
 		return e.Call.Bounded || strings.HasSuffix(e.Call.Map, call.BoundedRows)
 	case e.failedWith(imdgo.ErrMapMismatch): // another release has written the entry
 		isLookup := e.Call.Kind == call.Read || e.Call.Kind == call.Probe || e.Call.Kind == call.Rewrite
 		return isLookup && call.CachesRows(e.Call.Map) && strings.Contains(e.Result.Error, "SchemaVersion")
-	case call.IsAside(e.Call.Map) && isLoad(e): // only the harness's own query can fail
-		return e.failedWith(context.DeadlineExceeded) || e.Result.Outcome == call.Unknown
 	case e.failedWith(imdgo.ErrAborted):
 		return e.Call.Kind == call.Snapshot
 	case e.failedWith(imdgo.ErrInvalid): // the bookmark is from a cluster that has lost its entries
-		return e.Call.After != "" && e.Call.Map == restartMap
+		return e.Call.After != "" && e.Call.Map == restartMap && run.Faults.worstEffect(period{0, e.To}) == MajorityLoss
 	}
 	return e.Result.Outcome == call.Unknown || e.failedWith(imdgo.ErrTimeout) || e.failedWith(imdgo.ErrNoLeader)
 }

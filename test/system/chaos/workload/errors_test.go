@@ -11,6 +11,8 @@ import (
 func TestOnlyDocumentedErrorsAreExcused(t *testing.T) {
 	set := call.Call{Kind: call.Set}
 	readRow := call.Call{Kind: call.Read, Map: call.Rows}
+	load := call.Call{Kind: call.Load}
+	invalidate := call.Call{Kind: call.Invalidate}
 	for name, c := range map[string]struct {
 		req       call.Call
 		err       error
@@ -23,7 +25,13 @@ func TestOnlyDocumentedErrorsAreExcused(t *testing.T) {
 		"a node that the harness stops":   {set, imdgo.ErrClosed, true, true},
 		"a node that stops by itself":     {set, imdgo.ErrClosed, false, false},
 		"a full map without eviction":     {set, imdgo.ErrFull, false, true},
-		"a full map with eviction":        {call.Call{Map: call.Evictable}, imdgo.ErrFull, false, false},
+		"a full map with eviction":        {call.Call{Kind: call.Set, Map: call.Evictable}, imdgo.ErrFull, false, false},
+		"a read of a full map":            {readRow, imdgo.ErrFull, false, false},
+		"a load that times out":           {load, imdgo.ErrTimeout, false, true},
+		"a load without a leader":         {load, imdgo.ErrNoLeader, false, false},
+		"an invalidation that times out":  {invalidate, imdgo.ErrTimeout, false, false},
+		"an invalidation during a stop":   {invalidate, imdgo.ErrClosed, true, true},
+		"another error during a stop":     {set, errors.New("EOF"), true, false},
 		"a stale read with MaxStaleness":  {read(call.Consistency{Bounded: true}), imdgo.ErrStale, false, true},
 		"a stale read without it":         {read(linearizable), imdgo.ErrStale, false, false},
 		"a map of another type":           {readRow, imdgo.ErrMapMismatch, false, false},
@@ -33,9 +41,21 @@ func TestOnlyDocumentedErrorsAreExcused(t *testing.T) {
 	} {
 		var h history
 		h.add("a", 1, 2, c.req, call.Result{Outcome: call.Rejected, Error: c.err.Error(), Stopped: c.stopped})
-		v := checkErrors(h)
+		v := checkErrors(&Run{InProcess: true}, h)
 		if (v == nil) != c.isExcused {
 			t.Errorf("%s: got violation %v, want an excuse: %v", name, v, c.isExcused)
+		}
+	}
+}
+
+func TestBookmarksStayValidUntilAMajorityIsLost(t *testing.T) {
+	req := call.Call{Kind: call.Read, Map: restartMap, Consistency: call.Consistency{After: "t"}}
+	for effect, isExcused := range map[Effect]bool{Disruption: false, MajorityLoss: true} {
+		var h history
+		h.add("a", 1, 2, req, call.Result{Outcome: call.Rejected, Error: imdgo.ErrInvalid.Error()})
+		v := checkErrors(runAfter(effect), h)
+		if (v == nil) != isExcused {
+			t.Errorf("after effect %d: got violation %v, want an excuse: %v", effect, v, isExcused)
 		}
 	}
 }

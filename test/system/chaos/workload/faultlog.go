@@ -15,14 +15,16 @@ type FaultLog struct {
 	jumps  []jump
 }
 
-// Effect is what a fault can do to the partitions. Each value includes the previous one.
+// Effect is what a fault can do to a cluster. Each value includes the previous one.
 type Effect int
 
 // The effects of faults.
 const (
-	NoEffect   Effect = iota
-	Restart           // one node stops or joins, once the previous one is ready; a replica may lag
-	Disruption        // nodes may be slow or unreachable, or several may stop; a partition may be lost
+	NoEffect     Effect = iota
+	Delay               // messages or reads are slightly late; a replica may lag
+	Restart             // one node stops or joins, once the previous one is ready
+	Disruption          // nodes may be slow or unreachable, or several may stop; a partition may be lost
+	MajorityLoss        // most nodes lose their state; another cluster takes over
 )
 
 // fault is a period in which faults were active.
@@ -105,7 +107,7 @@ func (l *FaultLog) wasCut(a, b string, p period) bool {
 // worstEffect returns the worst effect of the faults during p.
 func (l *FaultLog) worstEffect(p period) (worst Effect) {
 	if slices.ContainsFunc(l.cuts, func(c cut) bool { return c.overlaps(p) }) {
-		return Disruption
+		worst = Disruption
 	}
 	for _, f := range l.faults {
 		if f.overlaps(p) {

@@ -148,7 +148,7 @@ func TestLoadsAfterWrites(t *testing.T) {
 		h.add("a", 1, 2, call.Call{Kind: call.Set, Keys: oneKey, Value: 2}, call.Result{Outcome: call.Unknown})
 		h.add("a", 3, 4, call.Call{Kind: call.Set, Keys: oneKey, Value: 3}, call.Result{})
 		h.add("a", 5, 6, call.Call{Kind: c.kind, Keys: oneKey}, c.result)
-		expect(t, name, &loads{}, nil, h, c.wantViolation)
+		expect(t, name, &loads{}, &Run{}, h, c.wantViolation)
 	}
 }
 
@@ -158,13 +158,15 @@ func TestOneLoadPerCluster(t *testing.T) {
 		leader        string
 		write         int64 // how long a write takes
 		gaps          int64
+		fault         Effect
 		wantViolation string
 	}{
-		"one load":                    {false, "a", 0, 0, ""},
-		"two loads":                   {true, "a", 0, 0, "2 loads"},
-		"two loads with a new leader": {true, "b", 0, 0, ""},
-		"two loads with slow links":   {true, "a", 1, 0, ""},
-		"two loads across a gap":      {true, "a", 0, 1, ""},
+		"one load":                    {false, "a", 0, 0, Restart, ""},
+		"two loads":                   {true, "a", 0, 0, Restart, "2 loads"},
+		"two loads with a new leader": {true, "b", 0, 0, Restart, ""},
+		"two loads with slow links":   {true, "a", 1, 0, Restart, ""},
+		"two loads across a gap":      {true, "a", 0, 1, Restart, ""},
+		"a gap without a stop":        {true, "a", 0, 1, Delay, "2 loads"},
 	} {
 		var h history
 		inspect, isLeader := call.Call{Kind: call.Inspect, Map: onceMap}, call.Result{Node: call.Node{IsLeader: true}}
@@ -176,6 +178,6 @@ func TestOneLoadPerCluster(t *testing.T) {
 		h.add(c.leader, 7, 8, inspect, isLeader)
 		h.add("a", 7, 8, gaps, call.Result{Value: 1 + c.gaps})
 		h.add("b", 9, 9+c.write, call.Call{Kind: call.Set, Map: onceMap}, call.Result{})
-		expect(t, name, &loads{}, nil, h, c.wantViolation)
+		expect(t, name, &loads{}, runAfter(c.fault), h, c.wantViolation)
 	}
 }

@@ -304,12 +304,11 @@ func invalidatedBy(e *Event) (keys []mapKey) {
 
 // Check implements [Workload].
 func (w *invalidations) Check(run *Run, calls []*Event) *Violation {
-	v := cmp.Or(checkNothingPending(calls), checkStaleness(calls))
+	v := cmp.Or(checkNothingPending(calls), checkStaleness(calls), checkNestedLookups(run, calls))
 	if v != nil || !run.InProcess { // a busy machine can delay anything
 		return v
 	}
 	queries := queriesOf(run, calls)
 	timed := only(calls, func(e *Event) bool { return isLoad(e) || isInvalidation(e) || e.Call.Kind == call.Rewrite })
-	return cmp.Or(checkNestedLookups(run, calls), checkLatency(run, timed, queries),
-		checkOutageQueries(run, timed, queries), checkTwoLoads(calls))
+	return cmp.Or(checkLatency(run, timed, queries), checkOutageQueries(run, timed, queries), checkTwoLoads(run, calls))
 }

@@ -120,6 +120,16 @@ func TestPagesWithoutTagsFuncMayMissTagsOfRows(t *testing.T) {
 	expect(t, "a row that was invalidated by tag", &invalidations{tagged: true}, &Run{}, h, "")
 }
 
+func TestTagOfAPageDoesNotExcuseItsRow(t *testing.T) {
+	const rows, pages = call.Tagged + call.Rows, call.Tagged + call.Pages
+	var h history
+	h.add("a", 1, 2, call.Call{Kind: call.Invalidate, Map: rows, Keys: oneKey, Value: 5}, call.Result{})
+	h.add("a", 3, 4, call.Call{Kind: call.InvalidateTags, Keys: call.TagsOf(pages, "0"), Value: 5}, call.Result{})
+	h.add("b", 5, 6, call.Call{Kind: call.Read, Map: rows, Keys: oneKey, Consistency: linearizable},
+		call.Result{Value: 4, Release: call.Release{Untagged: true}})
+	expect(t, "a row that was invalidated by key", &invalidations{tagged: true}, &Run{}, h, "stale")
+}
+
 // Node a invalidates version 4 of a row until 2 s. A partitioned page is then built from that version.
 func TestNestedCallsSeeTheirNodesInvalidations(t *testing.T) {
 	const rows, pages = call.Partitioned + call.Rows, call.Partitioned + call.Pages
@@ -137,6 +147,7 @@ func TestNestedCallsSeeTheirNodesInvalidations(t *testing.T) {
 		lookup := call.Lookup{Map: rows, Version: int64(c.at), Values: map[string]int64{"0": 4}}
 		h.add(c.node, 2, 4, call.Call{Kind: call.Load, Map: pages, Keys: oneKey},
 			call.Result{Lookups: []call.Lookup{lookup}})
+		expect(t, name+" in a real run", &invalidations{}, &Run{Start: epoch}, h, c.wantViolation)
 		expect(t, name, &invalidations{}, &Run{InProcess: true, Start: epoch}, h, c.wantViolation)
 	}
 }
@@ -228,23 +239,27 @@ func TestAtMostTwoLoadsPerKey(t *testing.T) {
 		earlier       int
 		firstProbe    call.Outcome
 		gaps          int64
+		fault         Effect
 		wantViolation string
 	}{
-		"two loads":             {1, call.Absent, 0, ""},
-		"three loads":           {2, call.Absent, 0, "3 loads"},
-		"three after an outage": {2, call.Rejected, 0, ""},
-		"three across a gap":    {2, call.Absent, 1, ""},
+		"two loads":             {1, call.Absent, 0, Restart, ""},
+		"three loads":           {2, call.Absent, 0, Restart, "3 loads"},
+		"three after an outage": {2, call.Rejected, 0, Restart, ""},
+		"three across a gap":    {2, call.Absent, 1, Restart, ""},
+		"a gap without a stop":  {2, call.Absent, 1, Delay, "3 loads"},
 	} {
-		var h history
-		add := func(kind call.Kind, result call.Result) {
-			h.add("a", int64(2*len(h)), int64(2*len(h)+1), call.Call{Kind: kind, Map: hungMap, Keys: oneKey}, result)
+		for _, called := range []string{call.Rows, call.Pages} { // the load of a page makes a nested call for its row
+			var h history
+			add := func(kind call.Kind, result call.Result) {
+				h.add("a", int64(2*len(h)), int64(2*len(h)+1), call.Call{Kind: kind, Map: called, Keys: oneKey}, result)
+			}
+			add(call.Gaps, call.Result{})
+			add(call.Probe, call.Result{Outcome: c.firstProbe})
+			add(call.Load, call.Result{Queries: []call.Query{{Map: call.Rows, Keys: oneKey, Earlier: c.earlier}}})
+			add(call.Probe, call.Result{Outcome: call.Absent})
+			add(call.Gaps, call.Result{Value: c.gaps})
+			expect(t, name+" for "+called, &invalidations{}, runAfter(c.fault), h, c.wantViolation)
 		}
-		add(call.Gaps, call.Result{})
-		add(call.Probe, call.Result{Outcome: c.firstProbe})
-		add(call.Load, call.Result{Queries: []call.Query{{Map: hungMap, Keys: oneKey, Earlier: c.earlier}}})
-		add(call.Probe, call.Result{Outcome: call.Absent})
-		add(call.Gaps, call.Result{Value: c.gaps})
-		expect(t, name, &invalidations{}, &Run{InProcess: true, Start: epoch}, h, c.wantViolation)
 	}
 }
 
@@ -272,6 +287,12 @@ func TestWaitsAreBounded(t *testing.T) {
 		h.add(c.node, c.from, c.to, call.Call{Kind: c.kind, Keys: oneKey}, call.Result{})
 		expect(t, name, &invalidations{}, isolatedRun(), h, c.wantViolation)
 	}
+}
+
+func TestHaltedReadsDoNotExcuseInvalidate(t *testing.T) {
+	var h history
+	h.add("b", 3, 5, call.Call{Kind: call.Invalidate, Keys: oneKey}, call.Result{Halted: true})
+	expect(t, "a slow call", &invalidations{}, isolatedRun(), h, "within 1s")
 }
 
 func TestPartitionsGetASecondToRespond(t *testing.T) {
@@ -320,6 +341,6 @@ func TestFullCacheQueriesOncePerNode(t *testing.T) {
 		h.add("a", 1, 2, load, call.Result{Loaded: true})
 		h.add("b", 3, 4, load, call.Result{Loaded: true})
 		h.add("a", 5, 6, load, call.Result{Loaded: loadsAgain})
-		expect(t, "two nodes", &loads{}, nil, h, wantViolation)
+		expect(t, "two nodes", &loads{}, &Run{}, h, wantViolation)
 	}
 }

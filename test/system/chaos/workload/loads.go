@@ -136,11 +136,12 @@ func deleteOthers(c *Client, name string) {
 }
 
 // Check implements [Workload].
-func (w *loads) Check(_ *Run, calls []*Event) *Violation {
+func (w *loads) Check(run *Run, calls []*Event) *Violation {
 	isOnce := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, onceMap) }
 	isFull := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, call.Evictable) || e.Call.Map == fillerMap }
 	others := slices.DeleteFunc(withoutInspections(calls), func(e *Event) bool { return isOnce(e) || isFull(e) })
-	return cmp.Or(checkNoStaleLoads(others), checkOneLoad(only(calls, isOnce)), checkFullCache(only(calls, isFull)))
+	return cmp.Or(checkNoStaleLoads(others), checkOneLoad(run, only(calls, isOnce)),
+		checkFullCache(only(calls, isFull)))
 }
 
 // only returns the calls for which keep returns true.
@@ -148,38 +149,53 @@ func only(calls []*Event, keep func(*Event) bool) []*Event {
 	return slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool { return !keep(e) })
 }
 
-// checkOneLoad checks that the calls of missEverywhere ran the load function at most once. It skips the check if
-// the cluster was slow, changed its leader or moved the key's partition. It also does if the cluster recorded a gap for
-// an earlier crash, which discards the running loads.
-func checkOneLoad(calls []*Event) *Violation {
-	var leaders, loaded []*Event
-	gaps := map[process]int64{}
-	for _, e := range calls {
-		switch {
-		case e.Call.Kind == call.Set && (e.Result.Outcome != call.Done || e.To-e.From > maxHealthyLatency):
-			return nil
-		case e.Call.Kind == call.Gaps:
-			before, known := gaps[e.process()]
-			if known && e.Result.Value > before {
-				return nil
-			}
-			gaps[e.process()] = e.Result.Value
-		case e.Result.Node.IsLeader:
-			leaders = append(leaders, e)
-		case e.Result.Loaded:
-			loaded = append(loaded, e)
-		}
+// The outcomes of checkOneLoad; see [Run.Judged].
+const (
+	judgedOneLoad  = "judged by the limit of one load per cluster"
+	excusedOneLoad = "excused from the limit of one load by an unsettled cluster"
+)
+
+// checkOneLoad checks that the calls of missEverywhere ran the load function at most once, if the cluster was settled.
+func checkOneLoad(run *Run, calls []*Event) *Violation {
+	verdict := excusedOneLoad
+	if wasSettled(run, calls) {
+		verdict = judgedOneLoad
 	}
-	if len(leaders) != 2 || leaders[0].process() != leaders[1].process() {
-		return nil
+	for range only(calls, isLoad) {
+		run.count(verdict)
 	}
-	before := leaders[0].Result.Node.PartitionOf(onceKey)
-	after := leaders[1].Result.Node.PartitionOf(onceKey)
-	hasMoved := call.IsPartitioned(leaders[0].Call.Map) && before != after
-	if !hasMoved && len(loaded) > 1 {
+	loaded := only(calls, func(e *Event) bool { return e.Result.Loaded })
+	if verdict == judgedOneLoad && len(loaded) > 1 {
 		return violation(fmt.Sprintf("a missing key caused %d loads in a healthy cluster", len(loaded)), loaded...)
 	}
 	return nil
+}
+
+// wasSettled reports whether, during the calls of missEverywhere, the cluster was fast, kept its leader, and did not
+// move the key's partition. Nor may it have recorded a gap for an earlier fault, which discards the running loads.
+func wasSettled(run *Run, calls []*Event) bool {
+	var leaders []*Event
+	gaps := map[process]*Event{}
+	for _, e := range calls {
+		switch {
+		case e.Call.Kind == call.Set && (e.Result.Outcome != call.Done || e.To-e.From > maxHealthyLatency):
+			return false
+		case e.Call.Kind == call.Gaps:
+			before := gaps[e.process()]
+			if before != nil && spansGap(run, before, e) {
+				return false
+			}
+			gaps[e.process()] = e
+		case e.Result.Node.IsLeader:
+			leaders = append(leaders, e)
+		}
+	}
+	if len(leaders) != 2 || leaders[0].process() != leaders[1].process() {
+		return false
+	}
+	before := leaders[0].Result.Node.PartitionOf(onceKey)
+	after := leaders[1].Result.Node.PartitionOf(onceKey)
+	return !call.IsPartitioned(leaders[0].Call.Map) || before == after
 }
 
 // checkNoStaleLoads checks that no call returns a value from before a change of its entry.

@@ -33,8 +33,7 @@ func TestRestartsLoseNoPartition(t *testing.T) {
 	for effect, wantViolation := range map[Effect]string{Restart: "lost its entries", Disruption: ""} {
 		var h history
 		h.add("a", 1, 2, call.Call{Kind: call.Inspect}, withPartitions(call.Partition{Lost: true}, call.Partition{}))
-		run := &Run{Faults: &FaultLog{faults: []fault{{period{0, 1}, effect}}}}
-		expect(t, "a loss", Convergence(), run, h, wantViolation)
+		expect(t, "a loss", Convergence(), runAfter(effect), h, wantViolation)
 	}
 }
 
@@ -55,6 +54,6 @@ func TestOneLoadPerPartition(t *testing.T) {
 		h.add("a", 3, 4, call.Call{Kind: call.Load, Map: name}, call.Result{Loaded: true})
 		h.add("b", 5, 6, call.Call{Kind: call.Load, Map: name}, call.Result{Loaded: true})
 		h.add("a", 7, 8, inspect, c.after)
-		expect(t, text, &loads{}, nil, h, c.wantViolation)
+		expect(t, text, &loads{}, &Run{}, h, c.wantViolation)
 	}
 }

@@ -72,7 +72,8 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 	for _, e := range calls {
 		switch took := e.To - e.From; {
 		case e.Call.Kind == call.Rewrite: // it needs a leader
-		case e.Result.Halted || (e.Result.Stopped && e.failedWith(imdgo.ErrClosed)):
+		case e.Result.Halted && isLoad(e):
+		case e.Result.Stopped && e.failedWith(imdgo.ErrClosed):
 		case isInvalidation(e) && (e.Result.Outcome != call.Done || took > maxInvalidateLatency):
 			return violation(fmt.Sprintf("%v did not succeed within %v", e.Call.Kind, maxInvalidateLatency), e)
 		case e.Result.Outcome != call.Done && mustSucceed(e, queries):
@@ -146,33 +147,57 @@ func mustSucceed(e *Event, queries map[mapKey][]query) bool {
 	return e.Call.Timeout >= minTimeout && !mayHang(e, queries, e.From) && !mayAwaitNestedLookup(e, queries)
 }
 
+// The outcomes of checkTwoLoads; see [Run.Judged].
+const (
+	judgedTwoLoads  = "judged by the limit of two loads"
+	excusedTwoLoads = "excused from the limit of two loads by a failed probe or a gap"
+)
+
 // checkTwoLoads checks that no node runs more than maxLoads loads of a key at a time. A load does not count once it is
 // too old for a new caller, so only the keys of hangRepeatedly are checked, which are not invalidated.
-func checkTwoLoads(calls []*Event) *Violation {
+func checkTwoLoads(run *Run, calls []*Event) *Violation {
 	byKey := map[mapKey][]*Event{}
 	for _, e := range only(calls, func(e *Event) bool { return len(e.Call.Keys) == 1 }) {
 		byKey[entryOf(e)] = append(byKey[entryOf(e)], e)
 	}
+	isJudged := map[mapKey]bool{}
+	for _, e := range calls {
+		if !isLoad(e) || byKey[entryOf(e)] == nil || byKey[entryOf(e)][0].Call.Kind != call.Gaps {
+			continue
+		}
+		verdict := excusedTwoLoads
+		if stayedCurrent(run, byKey[entryOf(e)]) {
+			verdict = judgedTwoLoads
+			isJudged[entryOf(e)] = true
+		}
+		run.count(verdict)
+	}
 	for _, e := range calls {
 		for _, q := range e.Result.Queries {
-			ofKey := byKey[mapKey{q.Map, q.Keys[0]}]
-			if q.Earlier >= maxLoads && stayedCurrent(ofKey) {
-				return violation(fmt.Sprintf("%s ran %d loads of one key at a time", e.Node, q.Earlier+1), ofKey...)
+			key := mapKey{e.Call.Map, q.Keys[0]} // the query for a row belongs to the calls for its page
+			if q.Earlier >= maxLoads && isJudged[key] {
+				return violation(fmt.Sprintf("%s ran %d loads of one key of the map %s at a time", e.Node, q.Earlier+1,
+					q.Map), byKey[key]...)
 			}
 		}
 	}
 	return nil
 }
 
-// stayedCurrent reports whether calls are those of hangRepeatedly, and show that neither the end of an outage nor a gap
-// has made its loads too old.
-func stayedCurrent(calls []*Event) bool {
+// stayedCurrent reports whether the calls of hangRepeatedly show that neither the end of an outage nor a gap has made
+// its loads too old.
+func stayedCurrent(run *Run, calls []*Event) bool {
 	gaps := only(calls, func(e *Event) bool { return e.Call.Kind == call.Gaps && e.Result.Outcome == call.Done })
 	probes := only(calls, func(e *Event) bool { return e.Call.Kind == call.Probe && passed(e) })
 	if len(gaps) != 2 || len(probes) != 2 {
 		return false
 	}
-	return gaps[0].process() == gaps[1].process() && gaps[0].Result.Value == gaps[1].Result.Value
+	return gaps[0].process() == gaps[1].process() && !spansGap(run, gaps[0], gaps[1])
+}
+
+// spansGap reports whether a process counted a gap between two calls of the kind Gaps, and a fault can explain it.
+func spansGap(run *Run, before, after *Event) bool {
+	return after.Result.Value > before.Result.Value && run.Faults.worstEffect(period{0, after.To}) >= Restart
 }
 
 // after returns the part of the outage that remains after delay, relative to the start of the run.

@@ -117,7 +117,14 @@ func taggedVersions(calls []*Event) map[int64]bool {
 // the same version.
 func (s *rowBounds) appliesTo(f lowerBound, e *Event) bool {
 	mayLackTags := e.Result.Release.Untagged && strings.Contains(e.Call.Map, call.Tagged)
-	return !mayLackTags || !s.byTags[f.value]
+	if !mayLackTags {
+		return true
+	}
+	_, isPage := call.SourceOf(e.Call.Map)
+	if isPage {
+		return !s.byTags[f.value]
+	}
+	return f.cause.Call.Kind != call.InvalidateTags
 }
 
 // checkNestedLookups checks that a load function gets no row that its own node had invalidated. A partitioned page

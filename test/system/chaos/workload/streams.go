@@ -56,7 +56,7 @@ func (w *streams) write(c *Client, id int64) {
 	for ; c.Next(); w.epoch[id].Add(1) {
 		s := stream{id, w.epoch[id].Load()}
 		if s.epoch >= 2 {
-			c.DoOnAny(call.Call{Kind: call.Delete, Map: streamMap, Keys: stream{id, s.epoch - 2}.keys()})
+			w.delete(c, stream{id, s.epoch - 2})
 		}
 		keys := s.keys()
 		kind := call.SetMany
@@ -74,6 +74,17 @@ func (w *streams) write(c *Client, id int64) {
 				break
 			}
 			c.maybeReadBack(streamMap, keys[0])
+		}
+	}
+}
+
+// delete deletes the keys of a stream, and retries until it succeeds. Keys that were left behind could fill the
+// smallest budget, and make the writes of other workloads fail.
+func (w *streams) delete(c *Client, s stream) {
+	for {
+		e := c.DoOnAny(call.Call{Kind: call.Delete, Map: streamMap, Keys: s.keys()})
+		if e == nil || e.Result.Outcome == call.Done || !c.Next() {
+			return
 		}
 	}
 }
@@ -134,7 +145,7 @@ func (w *streams) Finish(c *Client) {
 type streamHistory struct {
 	writes []*Event // writes[n-1] wrote n, or may have; nil if the write was rejected
 	acks   []ack    // ordered by completion
-	// deleteStartSeq is the StartSeq of the call that deletes the keys. Later reads may find nothing.
+	// deleteStartSeq is the StartSeq of the first call that deletes the keys. Later reads may find nothing.
 	deleteStartSeq int64
 }
 
@@ -267,7 +278,7 @@ func historiesOf(calls []*Event) map[stream]*streamHistory {
 			all[s] = h
 		}
 		if e.Call.Kind == call.Delete {
-			h.deleteStartSeq = e.StartSeq
+			h.deleteStartSeq = min(h.deleteStartSeq, e.StartSeq)
 			continue
 		}
 		for int64(len(h.writes)) < e.Call.Value { // a write on a node that was not running leaves a gap
@@ -334,7 +345,8 @@ func checkRead(e *Event, s stream, n int64, h *streamHistory, required lowerBoun
 		return violation(fmt.Sprintf("a read returned %d before it was written", n), e, h.writes[n-1])
 	}
 	local := e.Call.Consistency == call.Consistency{}
-	mayMiss := local && e.Result.Unreadable // the node may have dropped its entries to install a snapshot
+	// The node may have dropped its entries to install a snapshot.
+	mayMiss := local && e.Result.Unreadable && e.Call.Timeout != finalTimeout
 	if n >= required.value || (n == 0 && mayMiss) {
 		return nil
 	}

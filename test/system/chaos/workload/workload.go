@@ -199,8 +199,8 @@ type Run struct {
 
 	// Unchecked counts the keys of the registers workload whose linearizability check timed out.
 	Unchecked int
-	// Judged counts the reads that the guarantee against stale values was applied to, and those that one of its
-	// conditions excused. It shows that those checks are not vacuous.
+	// Judged counts the reads that the guarantee against stale values or a limit on loads was applied to, and those
+	// that one of its conditions excused. It shows that those checks are not vacuous.
 	Judged map[string]int
 
 	committers   []*Client    // a client of each workload that is a Committer
