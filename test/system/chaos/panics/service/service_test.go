@@ -54,6 +54,7 @@ type instance struct {
 	*imdgotest.Node
 	replicated  *imdgo.Map[string, string]
 	partitioned *imdgo.PartitionedMap[string, string]
+	counters    *imdgo.Map[string, int64]
 }
 
 func TestService(t *testing.T) { synctest.Test(t, testService) }
@@ -115,6 +116,10 @@ func newInstance(t *testing.T, n *imdgotest.Node) *instance {
 	if err != nil {
 		t.Fatal(err)
 	}
+	counters, err := imdgo.OpenMap[string, int64](n.Cache, "counters")
+	if err != nil {
+		t.Fatal(err)
+	}
 	p, err := imdgo.OpenPartitionedMap[string, string](n.Cache, "partitioned")
 	if err == nil {
 		err = p.Set(ctx, "first", "v")
@@ -122,7 +127,7 @@ func newInstance(t *testing.T, n *imdgotest.Node) *instance {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &instance{n, r, p}
+	return &instance{n, r, p, counters}
 }
 
 func load(context.Context, string) (string, error) { return "loaded", nil }
@@ -130,6 +135,7 @@ func load(context.Context, string) (string, error) { return "loaded", nil }
 // use makes every kind of call, and checks that each returns promptly.
 func (in *instance) use(t *testing.T, key string) {
 	r, p, c := in.replicated, in.partitioned, in.Cache
+	aside := imdgo.NewAside(r)
 	many := map[string]string{key: "a", "b": "c"}
 	for name, call := range map[string]func(){
 		"Set":       func() { _ = r.Set(ctx, key, "v", imdgo.TTL(time.Second)) },
@@ -146,6 +152,13 @@ func (in *instance) use(t *testing.T, key string) {
 		"Update": func() {
 			_, _ = r.Update(ctx, key, func(v string, _ bool) (string, error) { return v + "+", nil })
 		},
+		"Increment":      func() { _, _ = in.counters.Increment(ctx, key, 1) },
+		"Invalidate":     func() { _ = r.Invalidate(ctx, key) },
+		"InvalidateTags": func() { _ = c.InvalidateTags(ctx, key) },
+		"Aside": func() {
+			aside.Get(key + " aside")
+			aside.Fill(key+" aside", "v")
+		},
 		"Watch": func() {
 			short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 			defer cancel()
@@ -155,13 +168,14 @@ func (in *instance) use(t *testing.T, key string) {
 				}
 			}
 		},
-		"partitioned Set":       func() { _ = p.Set(ctx, key, "v") },
-		"partitioned Get":       func() { _, _ = p.Get(ctx, key) },
-		"partitioned GetEntry":  func() { _, _ = p.GetEntry(ctx, key, imdgo.Linearizable) },
-		"partitioned GetOrLoad": func() { _, _ = p.GetOrLoad(ctx, key+" loaded", load) },
-		"partitioned GetMany":   func() { _, _ = p.GetMany(ctx, key, "first") },
-		"partitioned SetMany":   func() { _ = p.SetMany(ctx, many) },
-		"partitioned Len":       func() { _, _ = p.Len(ctx) },
+		"partitioned Set":        func() { _ = p.Set(ctx, key, "v") },
+		"partitioned Get":        func() { _, _ = p.Get(ctx, key) },
+		"partitioned GetEntry":   func() { _, _ = p.GetEntry(ctx, key, imdgo.Linearizable) },
+		"partitioned GetOrLoad":  func() { _, _ = p.GetOrLoad(ctx, key+" loaded", load) },
+		"partitioned GetMany":    func() { _, _ = p.GetMany(ctx, key, "first") },
+		"partitioned SetMany":    func() { _ = p.SetMany(ctx, many) },
+		"partitioned Invalidate": func() { _ = p.Invalidate(ctx, key) },
+		"partitioned Len":        func() { _, _ = p.Len(ctx) },
 		"partitioned All": func() {
 			p.All(ctx)(func(imdgo.Item[string, string], error) bool { return true })
 		},
