@@ -32,8 +32,8 @@ func (c call) isSlow() bool { return c.end.Sub(c.start) >= slowRequest }
 // history holds what the clients have observed.
 type history struct {
 	updates, reads []call
-	healthy        []span   // the successful probes, in order
-	killed         []string // the processes that may have lost invalidations
+	healthy        []span               // the successful probes, in order
+	killed         map[string]time.Time // when each process that may have lost invalidations was killed
 }
 
 // faults returns the periods in which the cluster may not have been healthy. The only evidence of one is a request
@@ -65,7 +65,8 @@ func (h history) dueAt(update call, faults []span) time.Time {
 			due = fault.end
 		}
 	}
-	mayHaveBeenPending := due.After(update.end) && slices.Contains(h.killed, update.process)
+	killedAt, wasKilled := h.killed[update.process]
+	mayHaveBeenPending := due.After(update.end) && wasKilled && killedAt.Before(due)
 	if update.failed || mayHaveBeenPending || due.After(latest) {
 		return latest
 	}
@@ -130,7 +131,8 @@ func (h history) judge(t *testing.T) {
 	}
 }
 
-// Process b reads revision 1 of the tea. Process k is killed, and a probe ends at 2.1 s.
+// Process b reads revision 1 of the tea. A probe ends at 2.1 s. Process k is killed before that, and process
+// l afterwards.
 func TestCheckExcusesOnlyFaults(t *testing.T) {
 	during := func(from, to int) span { return span{time.UnixMilli(int64(from)), time.UnixMilli(int64(to))} }
 	update := func(process string, from, to int) call {
@@ -139,6 +141,7 @@ func TestCheckExcusesOnlyFaults(t *testing.T) {
 	slow := call{span: during(0, 1000), id: "cake", revision: 2}
 	failed := call{span: during(0, 10), id: "cake", failed: true}
 	lost := call{span: during(0, 10), id: "tea", revision: 2, failed: true}
+	killed := map[string]time.Time{"k": time.UnixMilli(1500), "l": time.UnixMilli(2500)}
 	for _, test := range []struct {
 		name    string
 		updates []call
@@ -152,6 +155,7 @@ func TestCheckExcusesOnlyFaults(t *testing.T) {
 		{"after a slow update and a probe", []call{update("a", 0, 1000)}, 2101, false},
 		{"after a slow update and a kill", []call{update("k", 0, 1000)}, 61_000, true},
 		{"a minute after those", []call{update("k", 0, 1000)}, 61_001, false},
+		{"after a slow update, a probe and a kill", []call{update("l", 0, 1000)}, 2600, false},
 		{"after a lost invalidation", []call{lost}, 60_000, true},
 		{"a minute after a lost invalidation", []call{lost}, 60_011, false},
 		{"after another update has failed", []call{failed, update("a", 20, 30)}, 31, false},
@@ -159,7 +163,7 @@ func TestCheckExcusesOnlyFaults(t *testing.T) {
 		{"once the cluster is healthy again", []call{slow, update("a", 2200, 2210)}, 2211, false},
 	} {
 		read := call{span: during(test.oldRead, test.oldRead+1), process: "b", id: "tea", revision: 1}
-		v := history{test.updates, []call{read}, []span{during(2000, 2100)}, []string{"k"}}.check()
+		v := history{test.updates, []call{read}, []span{during(2000, 2100)}, killed}.check()
 		allowed := len(v.violations) == 0
 		if allowed != test.allowed {
 			t.Errorf("an old response %s: allowed is %v, want %v", test.name, allowed, test.allowed)

@@ -38,7 +38,7 @@ type load struct {
 func startLoad(t *testing.T, all []*instance) *load {
 	ctx, cancel := context.WithCancel(t.Context())
 	var clients sync.WaitGroup
-	l := &load{t: t, all: all}
+	l := &load{t: t, all: all, history: history{killed: map[string]time.Time{}}}
 	l.stop = func() {
 		cancel()
 		clients.Wait()

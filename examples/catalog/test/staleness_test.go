@@ -28,7 +28,7 @@ func TestPostgreSQL(t *testing.T) {
 	lost := killAfterCommit(t, db, all[0])
 	l.record(func(h *history) {
 		h.updates = append(h.updates, lost)
-		h.killed = append(h.killed, lost.process)
+		h.killed[lost.process] = lost.start
 	})
 	l.awaitProgress()
 	all[0].restart(t)
@@ -52,8 +52,8 @@ func TestSQLite(t *testing.T) {
 	l := startLoad(t, all)
 	defer l.stop()
 	l.awaitProgress()
+	l.record(func(h *history) { h.killed[all[0].name()] = time.Now() })
 	all[0].kill(t)
-	l.record(func(h *history) { h.killed = append(h.killed, all[0].name()) })
 	l.awaitProgress()
 	all[0].restart(t)
 	restartEach(t, l)
