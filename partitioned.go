@@ -20,8 +20,8 @@ import (
 // it.
 //
 // A node always reads its own writes, and its reads are monotonic. Other nodes may miss a write for a few
-// milliseconds; see [PartitionedMap.Get]. If all replicas of a partition are lost together, its entries
-// disappear as if they had been evicted; see [Cluster.Partitions].
+// milliseconds, or longer during a fault; see [PartitionedMap.Get]. If all replicas of a partition are lost
+// together, its entries disappear as if they had been evicted; see [Cluster.Partitions].
 type PartitionedMap[K Key, V any] struct {
 	typed  kv.Typed[K, V]
 	loader loader.Typed[K, V]
@@ -54,8 +54,8 @@ func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) 
 // modify it, unless it is a []byte or the map has [CopyOnRead].
 //
 // Get follows the map's consistency, as [PartitionedMap.GetEntry] does without options. By default,
-// it may miss another node's write for a few milliseconds. With [Linearizable] or [MaxStaleness] on the
-// map, every call takes a round trip to a quorum of the partition.
+// it may miss another node's write for a few milliseconds, or longer during a fault. With [Linearizable] or
+// [MaxStaleness] on the map, every call takes a round trip to a quorum of the partition.
 func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
 	v, err := m.typed.Find(ctx, key)
 	return v, m.kv.Wrap("getting entry", err)
@@ -143,8 +143,8 @@ func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
 }
 
 // Invalidate removes cached copies of data that has changed at its source. See [Map.Invalidate].
-// It waits only until the partitions have committed the removal, so other instances may lag by milliseconds.
-// Partitions retry independently, so one that is unavailable delays only its own keys, and
+// It waits only until the partitions have committed the removal, so other instances may lag by milliseconds,
+// or longer during a fault. Partitions retry independently, so one that is unavailable delays only its own keys, and
 // invalidations keep their order only within a partition. A node that is joining the cluster, or has missed the
 // move of a partition, sends the removals once it has caught up.
 func (m *PartitionedMap[K, V]) Invalidate(ctx context.Context, keys ...K) error {
