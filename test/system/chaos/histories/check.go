@@ -75,6 +75,7 @@ func (s *service) Do(name string, req *call.Call) (result call.Result, ok bool) 
 	isWrite := req.Kind >= call.Set && req.Kind <= call.DeleteIfVersion
 	result = caller.Do(req)
 	result.Process = number
+	result.Stopped = n.process() != cache
 	clusterAfter, idAfter := incarnation(cache)
 	stayed := clusterAfter == cluster && idAfter == id
 	acknowledged := isWrite && stayed && result.Outcome == call.Done
@@ -97,15 +98,16 @@ func (s acrossClusters) Do(name string, req *call.Call) (result call.Result, ok 
 	i := slices.IndexFunc(s.nodes, func(n *node) bool { return n.name == name })
 	n := s.nodes[i]
 	s.mu.Lock()
-	running := n.cache != nil
+	cache := n.cache
 	caller := n.caller
 	number := n.number
 	s.mu.Unlock()
-	if !running {
+	if cache == nil {
 		return result, false
 	}
 	result = caller.Do(req)
 	result.Process = number
+	result.Stopped = n.process() != cache
 	return result, true
 }
 
@@ -191,7 +193,7 @@ func (s *service) awaitRecovery(repaired time.Duration) (problem string) {
 			return ""
 		}
 		time.Sleep(time.Second)
-		limit := max(s.recoveryLimit(repaired, ids), s.replicaLimit(repaired, problem))
+		limit := max(s.recoveryLimit(repaired, ids), s.replicaLimit(repaired, problem, s.memberIDs()))
 		if time.Since(s.start) >= repaired+limit {
 			return fmt.Sprintf("no recovery of %s: %v after everything was repaired, %s", s.title(), limit, problem)
 		}
@@ -227,14 +229,24 @@ func (s *service) recoveryLimit(repaired time.Duration, ids []string) time.Durat
 	return maxResume
 }
 
+// memberIDs returns the IDs of the members that any seed knows.
+func (s *service) memberIDs() (ids []string) {
+	for _, n := range s.seeds {
+		for _, m := range n.process().Cluster().Members() {
+			ids = append(ids, m.NodeID)
+		}
+	}
+	return ids
+}
+
 // replicaLimit returns how long the service may take to recover if the problem is a partition whose replicas may still
-// return with their data directories, and otherwise 0.
-func (s *service) replicaLimit(repaired time.Duration, problem string) time.Duration {
+// return with their data directories, and otherwise 0. members holds the IDs of the current members.
+func (s *service) replicaLimit(repaired time.Duration, problem string, members []string) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	isAwaited := func(e exit) bool {
 		removedAt, isRemoved := s.removed[e.id]
-		return !isRemoved || removedAt > repaired
+		return removedAt > repaired || (!isRemoved && slices.Contains(members, e.id))
 	}
 	lacksReplicas := strings.Contains(problem, "waiting for partition replicas")
 	if s.durable && lacksReplicas && slices.ContainsFunc(s.exits, isAwaited) {

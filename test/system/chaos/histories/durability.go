@@ -15,6 +15,8 @@ const (
 	canaryMap = "canaries"
 	// maxLag is how stale a node's view of its peers may be, and how long a new voter may take to catch up.
 	maxLag = 5 * time.Second
+	// survivorWait is how long a cluster that has lost half of its voters waits for another that is unreachable.
+	survivorWait = 30 * time.Second
 )
 
 // losses holds the data from which checkLostWrites decides whether a service was allowed to lose a write.
@@ -107,9 +109,12 @@ func (s *service) checkLostWrites() string {
 // mayLose reports whether the guarantees allow the final cluster to lack a write. That depends only on the clusters
 // that should have held it. The caller holds mu.
 func (s *service) mayLose(w write, final string, splits []split) bool {
+	if w.cluster == final {
+		return false
+	}
 	held := func(cluster string) bool { return cluster != final && contains(s.lineage(cluster), w.cluster) }
 	for _, evidence := range splits {
-		if held(evidence.clusters[1]) || (!evidence.merged && held(evidence.clusters[0])) {
+		if slices.ContainsFunc(s.losers(evidence), held) {
 			return true
 		}
 	}
@@ -123,6 +128,24 @@ func (s *service) mayLose(w write, final string, splits []split) bool {
 	})
 }
 
+// losers returns the clusters that may have lost their writes in a split brain. The caller holds mu.
+func (s *service) losers(evidence split) []string {
+	a := evidence.clusters[0]
+	b := evidence.clusters[1]
+	won := func(winner, loser string) bool {
+		return slices.ContainsFunc(s.merges, func(m split) bool { return m.clusters == [2]string{winner, loser} })
+	}
+	switch {
+	case evidence.merged && s.stoppedBefore(b, a): // whatever stopped it must explain the loss
+		return nil
+	case evidence.merged || won(a, b):
+		return []string{b}
+	case won(b, a):
+		return []string{a}
+	}
+	return []string{a, b}
+}
+
 // wasInterrupted reports whether f is a recovery whose node exited before the cluster accepted a write, and so may
 // have held the only copy of the entries. The caller holds mu.
 func (s *service) wasInterrupted(f *formation) bool {
@@ -134,7 +157,7 @@ func (s *service) wasInterrupted(f *formation) bool {
 }
 
 // hasLostMajority reports whether more than half of the voters in v had exited by then, or exactly half had while
-// another was unreachable. Those that had left the cluster do not count. The caller holds mu.
+// others were unreachable. Those that had left the cluster do not count. The caller holds mu.
 func (s *service) hasLostMajority(v view) bool {
 	var lost int
 	var survivors []string
@@ -151,9 +174,40 @@ func (s *service) hasLostMajority(v view) bool {
 	if lost == 0 || lost != len(survivors) {
 		return lost > len(survivors)
 	}
-	return s.wasBroken(span{v.at, v.at + maxLag}, s.separators()|unlisted, func(l link) bool {
-		return slices.ContainsFunc(s.views, func(own view) bool {
-			return own.node == l.to && slices.Contains(survivors, own.id)
-		})
+	return s.awaitedSurvivor(v, survivors) || s.missedSurvivors(v, survivors)
+}
+
+// awaitedSurvivor reports whether a survivor was unreachable when the node of v may have had no leader for
+// survivorWait. The caller holds mu.
+func (s *service) awaitedSurvivor(v view, survivors []string) bool {
+	t := span{v.at, v.at + maxLag}
+	hadLeader := slices.ContainsFunc(s.writes, func(x write) bool {
+		return x.id == v.id && x.from > t.to-survivorWait && x.to <= t.to
 	})
+	return !hadLeader && s.wasBroken(t, s.separators(), func(l link) bool { return s.ranAs(l.to, survivors...) })
+}
+
+// missedSurvivors reports whether each survivor that was running at the time of v was out of reach for some node that
+// is no survivor. The caller holds mu.
+func (s *service) missedSurvivors(v view, survivors []string) bool {
+	t := span{v.at, v.at + maxLag}
+	var missed bool
+	for _, id := range survivors {
+		isMissed := s.wasBroken(t, s.separators()|unlisted, func(l link) bool {
+			return s.ranAs(l.to, id) && !s.ranAs(l.from, survivors...)
+		})
+		isRunning := slices.ContainsFunc(s.views, func(own view) bool {
+			return own.id == id && t.overlaps(span{own.at, own.at})
+		})
+		if isRunning && !isMissed {
+			return false
+		}
+		missed = missed || isMissed
+	}
+	return missed
+}
+
+// ranAs reports whether n has had one of the IDs. The caller holds mu.
+func (s *service) ranAs(n *node, ids ...string) bool {
+	return slices.ContainsFunc(s.views, func(v view) bool { return v.node == n && slices.Contains(ids, v.id) })
 }

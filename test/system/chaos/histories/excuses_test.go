@@ -77,6 +77,13 @@ func (r *record) lose(at time.Duration, nodes ...*node) {
 	}
 }
 
+// loseHalf makes two of the voters a to d crash. The cluster accepts writes until then, and is last seen at seen.
+func (r *record) loseHalf(at, seen time.Duration) {
+	r.write("1", span{sec, at}, r.a, r.b, r.c, r.d)
+	r.lose(at, r.a, r.b)
+	r.see(seen, r.a, r.b, r.c, r.d)
+}
+
 // split makes d and e form the cluster 2 after 100 s. Both clusters accept writes until the given time.
 func (r *record) split(previous string, until time.Duration) *formation {
 	f := r.form("2", previous, 100*sec, r.d, r.e)
@@ -151,6 +158,16 @@ func TestSplitBrainExcuses(t *testing.T) {
 			r.obstruct(unlisted, during, r.d, r.a, r.b)
 			r.split("", 105*sec)
 		}},
+		{"a recovery lists one member", false, func(r *record) {
+			r.discovery, r.seedsChange, r.d.currentSeeds = byName, true, []*node{r.c, r.d, r.e}
+			r.obstruct(unlisted, during, r.d, r.a, r.b)
+			r.split("1", 105*sec).ids = map[*node]string{r.c: "c1"}
+		}},
+		{"the listed member has restarted", true, func(r *record) {
+			r.discovery, r.seedsChange, r.d.currentSeeds = byName, true, []*node{r.c, r.d, r.e}
+			r.obstruct(unlisted, during, r.d, r.a, r.b)
+			r.split("1", 105*sec).ids = map[*node]string{r.c: "c2"}
+		}},
 		{"a recovery reaches only some members", true, func(r *record) {
 			r.obstruct(cut, during, r.d, r.a, r.b)
 			r.split("1", 105*sec)
@@ -180,6 +197,11 @@ func TestSplitBrainExcuses(t *testing.T) {
 			r.form("2", "", 100*sec, r.d, r.e)
 			r.write("1", span{sec, 100 * sec}, r.a)
 			r.merges = []split{{clusters: [2]string{"2", "1"}, span: span{105 * sec, 105 * sec}, merged: true}}
+		}},
+		{"a superseded cluster from another second merges", false, func(r *record) {
+			r.form("40000000", "", sec, r.a)
+			r.form("2", "", 100*sec, r.d, r.e)
+			r.merges = []split{{clusters: [2]string{"2", "40000000"}, span: span{105 * sec, 105 * sec}, merged: true}}
 		}},
 		{"a working cluster merges", false, func(r *record) {
 			r.form("2", "", 100*sec, r.d, r.e)
@@ -254,6 +276,23 @@ func TestLostWriteExcuses(t *testing.T) {
 			r.see(at, r.a, r.b)
 			r.obstruct(cut, span{at, forever}, r.c, r.b)
 		}},
+		{"half crash, and all survivors are unlisted", true, func(r *record) {
+			r.loseHalf(at, at)
+			r.obstruct(unlisted, span{at, forever}, r.a, r.c, r.d)
+		}},
+		{"half crash, and one survivor is unlisted", false, func(r *record) {
+			r.loseHalf(at, at+survivorWait)
+			r.obstruct(unlisted, span{at, forever}, r.a, r.d)
+		}},
+		{"half crash, and the survivors wait for each other", true, func(r *record) {
+			r.loseHalf(at, at+survivorWait-maxLag)
+			r.obstruct(cut, span{at, forever}, r.c, r.d)
+		}},
+		{"half crash, and the survivors give up early", false, func(r *record) {
+			r.loseHalf(at, at+survivorWait-maxLag-sec)
+			r.obstruct(cut, span{at, forever}, r.c, r.d)
+			r.obstruct(cut, span{at, forever}, r.d, r.c)
+		}},
 		{"half crash, and a non-voter is cut off", false, func(r *record) {
 			r.lose(at, r.a)
 			r.see(at, r.a, r.b)
@@ -278,6 +317,11 @@ func TestLostWriteExcuses(t *testing.T) {
 			r.write("1", span{at + sec, at + sec}, r.a)
 			r.merges = []split{{clusters: [2]string{"2", "1"}, merged: true}}
 		}},
+		{"the outcome of a split brain is unknown", true, func(r *record) { r.split("", 105*sec) }},
+		{"its cluster wins a split brain", false, func(r *record) {
+			r.split("", 105*sec)
+			r.merges = []split{{clusters: [2]string{"1", "2"}, merged: true}}
+		}},
 		{"its cluster wins a merge", false, func(r *record) {
 			r.form("2", "", at, r.d)
 			r.merges = []split{{clusters: [2]string{"1", "2"}, merged: true}}
@@ -289,8 +333,36 @@ func TestLostWriteExcuses(t *testing.T) {
 		if got := r.mayLose(canary, "9", r.splits()); got != tt.excused {
 			t.Errorf("%s: mayLose() = %v, want %v", tt.name, got, tt.excused)
 		}
-		if r.mayLose(canary, "1", r.splits()) && len(r.formations) == 1 {
+		if r.mayLose(canary, "1", r.splits()) {
 			t.Errorf("%s: the cluster that accepted the write may lose it", tt.name)
+		}
+	}
+}
+
+func TestCountsAsCrash(t *testing.T) {
+	const gaveUp, taken = "bootstrapper b exited", "this node's address a resolves to another process"
+	always := span{0, forever}
+	for _, tt := range []struct {
+		name, reason string
+		want         bool
+		play         func(*record)
+	}{
+		{"no fault", gaveUp, false, func(*record) {}},
+		{"a peer has stopped", gaveUp, true, func(r *record) { r.lastStop = sec }},
+		{"it was cut off", gaveUp, true, func(r *record) { r.obstruct(cut, always, r.a, r.b) }},
+		{"another node was cut off", gaveUp, false, func(r *record) { r.obstruct(cut, always, r.c, r.b) }},
+		{"it holds entries", gaveUp, false, func(r *record) {
+			r.obstruct(cut, always, r.a, r.b)
+			r.write("1", span{}, r.a)
+		}},
+		{"another reason", "timed out", false, func(r *record) { r.obstruct(cut, always, r.a, r.b) }},
+		{"DNS was stale", taken, true, func(r *record) { r.breakDNS(true, 0) }},
+		{"DNS was only truncated", taken, false, func(r *record) { r.breakDNS(false, 1) }},
+	} {
+		r := autoscaledRecord()
+		tt.play(r)
+		if got := r.a.countsAsCrash("a1", tt.reason); got != tt.want {
+			t.Errorf("%s: countsAsCrash() = %v, want %v", tt.name, got, tt.want)
 		}
 	}
 }
@@ -321,16 +393,20 @@ func TestRecoveryLimit(t *testing.T) {
 
 func TestReplicaLimit(t *testing.T) {
 	const repaired, problem = 100 * sec, "waiting for partition replicas"
+	members := []string{"a1", "e1"}
 	r := newRecord(&service{durable: true})
 	r.lose(90*sec, r.e)
-	if got := r.replicaLimit(repaired, problem); got != r.deadTimeout+maxResume {
+	if got := r.replicaLimit(repaired, problem, members); got != r.deadTimeout+maxResume {
 		t.Errorf("with a dead member, replicaLimit() = %v", got)
 	}
-	if got := r.replicaLimit(repaired, "no leader"); got != 0 {
+	if got := r.replicaLimit(repaired, "no leader", members); got != 0 {
 		t.Errorf("for another problem, replicaLimit() = %v", got)
 	}
+	if got := r.replicaLimit(repaired, problem, members[:1]); got != 0 {
+		t.Errorf("with a dead member of another cluster, replicaLimit() = %v", got)
+	}
 	r.removed["e1"] = repaired
-	if got := r.replicaLimit(repaired, problem); got != 0 {
+	if got := r.replicaLimit(repaired, problem, members); got != 0 {
 		t.Errorf("once the member is removed, replicaLimit() = %v", got)
 	}
 }

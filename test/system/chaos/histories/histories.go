@@ -120,7 +120,7 @@ func (p *planner) execute(cfg Config) (r Result, check func(*Result)) {
 	}
 	return r, func(r *Result) {
 		for i, recorder := range all {
-			r.Violation = recorder.Verify()
+			r.Violation = cmp.Or(recorder.Verify(), recorder.VerifyErrors())
 			if r.Violation != nil {
 				r.Violation.Text = cfg.Workloads[i%len(cfg.Workloads)] + ": " + r.Violation.Text
 				r.Violation.Calls = append(slices.Clone(r.Timeline), r.Violation.Calls...)

@@ -3,7 +3,6 @@ package histories
 import (
 	"context"
 	"log/slog"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -54,9 +53,7 @@ func (l logObserver) Handle(ctx context.Context, r slog.Record) error {
 		n.recordRemoval(attrs["previous_node"])
 		n.observers.Go(n.recordView)
 	case "rejoin_started":
-		if countsAsCrash.MatchString(attrs["reason"]) {
-			n.observers.Go(n.recordRestart)
-		}
+		n.observers.Go(func() { n.recordRestart(attrs["reason"]) })
 	case "entries_lost":
 		if strings.Contains(attrs["reason"], "is older than") {
 			n.recordMerge(attrs["reason"])
@@ -65,15 +62,38 @@ func (l logObserver) Handle(ctx context.Context, r slog.Record) error {
 	return err
 }
 
-// countsAsCrash matches the reasons for a new incarnation that count as the crash of a voter: it has given up on its
-// bootstrapper before it received any entries, or its address belongs to a duplicate.
-var countsAsCrash = regexp.MustCompile(`^bootstrapper |resolves to another process`)
-
-// recordRestart records the exit of the incarnation that a running node is about to end.
-func (n *node) recordRestart() {
-	if cache := n.process(); cache != nil {
-		n.recordExit(n.viewOf(cache))
+// recordRestart records an exit if a running node is about to end its incarnation in a way that counts as a crash.
+func (n *node) recordRestart(reason string) {
+	cache := n.process()
+	if cache == nil {
+		return
 	}
+	last := n.viewOf(cache)
+	if n.countsAsCrash(last.id, reason) {
+		n.recordExit(last)
+	}
+}
+
+// countsAsCrash reports whether a voter counts as crashed if it ends the incarnation id for the logged reason: it has
+// given up on its bootstrapper before it received any entries, or its address belongs to a duplicate. The node may be
+// wrong about either, so a fault since the start of its process must explain it.
+func (n *node) countsAsCrash(id, reason string) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	p := n.running[n]
+	if p == nil {
+		return false
+	}
+	lifetime := span{p.started, time.Since(n.start)}
+	wasStale := slices.ContainsFunc(n.staleDNS, lifetime.overlaps)
+	if strings.Contains(reason, "resolves to another process") {
+		return wasStale
+	}
+	wasCut := n.wasBroken(lifetime, cut, func(l link) bool { return l.from == n })
+	peerStopped := n.lastStop > 0 && n.lastStop >= p.started
+	hasWritten := n.clusters[id] != ""
+	hadCause := wasStale || wasCut || peerStopped
+	return strings.HasPrefix(reason, "bootstrapper ") && !hasWritten && hadCause
 }
 
 // await waits until the timeout or, if steps is positive, until the nodes have logged that many of the events in

@@ -53,6 +53,7 @@ type world struct {
 	clusters    map[string]string
 	formations  map[string]*formation // by cluster ID
 	brokenLinks []brokenLink
+	staleDNS    []span
 }
 
 // span is a time interval within a run.
@@ -349,6 +350,12 @@ func (w *world) heal() {
 // breakDNS makes DNS responses stale or truncated.
 func (w *world) breakDNS(stale bool, limit int) {
 	w.dns.configure(stale, limit)
+	w.mu.Lock()
+	closeSpan(w.staleDNS, w.start)
+	if stale {
+		openSpan(&w.staleDNS, w.start)
+	}
+	w.mu.Unlock()
 	w.recordLinks()
 }
 

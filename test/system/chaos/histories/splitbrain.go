@@ -22,9 +22,10 @@ type formation struct {
 	cluster     string
 	previous    string // the cluster that it was recovered from, if any
 	coordinator *node
-	founders    []*node // the nodes that took part in a bootstrap
-	visible     []*node // the nodes that the coordinator could discover and reach throughout its attempt
-	falseSeed   bool    // an extra process took part under the name of a seed, whose DNS record was stale
+	founders    []*node          // the nodes that took part in a bootstrap
+	visible     []*node          // the nodes that the coordinator could discover and reach throughout its attempt
+	ids         map[*node]string // the ID that each node had at the time
+	falseSeed   bool             // an extra process took part under the name of a seed, whose DNS record was stale
 }
 
 // recordFormation records that n has bootstrapped a cluster with the given node IDs, or has recovered one.
@@ -34,9 +35,12 @@ func (n *node) recordFormation(cluster, previous string, ids []string) {
 		cluster:     strings.TrimLeft(cluster, "0"),
 		previous:    strings.TrimLeft(previous, "0"),
 		coordinator: n,
+		ids:         map[*node]string{},
 	}
 	for _, other := range n.nodes {
-		if id := other.nodeID(); slices.Contains(ids, id) {
+		id := other.nodeID()
+		f.ids[other] = id
+		if slices.Contains(ids, id) {
 			hasSeedName := slices.ContainsFunc(n.nodes, func(seed *node) bool { return seed.isNamedIn(id) })
 			f.founders = append(f.founders, other)
 			f.falseSeed = f.falseSeed || (other.extra && hasSeedName)
@@ -116,7 +120,9 @@ func (s *service) recordMerge(reason string) {
 // another. The caller holds mu.
 func (s *service) splits() []split {
 	found := slices.DeleteFunc(slices.Clone(s.merges), func(m split) bool {
-		return s.wasSuperseded(m.clusters[1], m.clusters[0])
+		// Cluster IDs from the same second are ordered randomly, so a cluster can count as older than the one that it
+		// has superseded. A surviving non-voter then merges into it, although there was no split brain.
+		return secondOf(m.clusters[0]) == secondOf(m.clusters[1]) && s.stoppedBefore(m.clusters[1], m.clusters[0])
 	})
 	clusters := map[string][]write{} // ordered by completion
 	for _, x := range s.writes {
@@ -143,10 +149,8 @@ func (s *service) splits() []split {
 	return found
 }
 
-// wasSuperseded reports whether a cluster started before next, and has accepted no write since. Cluster IDs from the
-// same second are ordered randomly, so next can count as older. A surviving non-voter then merges into it, although
-// there was no split brain. The caller holds mu.
-func (s *service) wasSuperseded(cluster, next string) bool {
+// stoppedBefore reports whether a cluster started before next, and has accepted no write since. The caller holds mu.
+func (s *service) stoppedBefore(cluster, next string) bool {
 	since := s.formations[next].at
 	return s.formations[cluster].at < since &&
 		!slices.ContainsFunc(s.writes, func(x write) bool { return x.cluster == cluster && x.from > since })
@@ -224,18 +228,28 @@ func (s *service) formedApart(own, other []*formation, nodes []*node, obstacles 
 			break
 		}
 		attempt := before(f.at, maxLag)
-		isUnlistedMember := func(l link) bool {
-			return l.from == f.coordinator && slices.ContainsFunc(s.writes, func(x write) bool {
-				return x.node == l.to && x.to <= f.at && contains(other, x.cluster)
-			})
-		}
-		wasApart := s.wasBroken(attempt, obstacles, among(nodes)) || s.wasBroken(attempt, unlisted, isUnlistedMember)
+		wasApart := s.wasBroken(attempt, obstacles, among(nodes)) || s.listedNoMember(f, other)
 		sawOther := slices.ContainsFunc(f.visible, func(n *node) bool { return s.stayedIn(other, n, f.at) })
 		if wasApart && (isRelated || !sawOther) {
 			return f
 		}
 	}
 	return nil
+}
+
+// listedNoMember reports whether the seeds of f's coordinator omitted a member of one of the clusters, and led to none
+// that was still running. The caller holds mu.
+func (s *service) listedNoMember(f *formation, clusters []*formation) bool {
+	isUnlistedMember := func(l link) bool {
+		return l.from == f.coordinator && slices.ContainsFunc(s.writes, func(x write) bool {
+			return x.node == l.to && x.to <= f.at && contains(clusters, x.cluster)
+		})
+	}
+	listedMember := slices.ContainsFunc(s.writes, func(x write) bool {
+		isMember := x.id == f.ids[x.node] && x.to <= f.at-attemptTime && contains(clusters, x.cluster)
+		return isMember && slices.Contains(f.visible, x.node)
+	})
+	return !listedMember && s.wasBroken(before(f.at, maxLag), unlisted, isUnlistedMember)
 }
 
 func contains(lineage []*formation, cluster string) bool {
@@ -273,15 +287,16 @@ func (s *service) lackedVoters(evidence split, cause *formation) bool {
 	return s.risksSplitBrain(fewest)
 }
 
-// older returns the older of two clusters. An ID starts with the bootstrap time in seconds, and the rest of it is
-// random. The caller holds mu.
-func (w *world) older(a, b string) *formation {
+// secondOf returns the bootstrap time in seconds, with which a cluster's ID starts. The rest of it is random.
+func secondOf(cluster string) uint64 {
 	const randomBits = 30
-	second := func(cluster string) uint64 {
-		id, _ := strconv.ParseUint(cluster, 16, 64) // a node has formatted it
-		return id >> randomBits
-	}
-	if cmp.Or(cmp.Compare(second(a), second(b)), cmp.Compare(w.formations[a].at, w.formations[b].at)) < 0 {
+	id, _ := strconv.ParseUint(cluster, 16, 64) // a node has formatted it
+	return id >> randomBits
+}
+
+// older returns the older of two clusters. The caller holds mu.
+func (w *world) older(a, b string) *formation {
+	if cmp.Or(cmp.Compare(secondOf(a), secondOf(b)), cmp.Compare(w.formations[a].at, w.formations[b].at)) < 0 {
 		return w.formations[a]
 	}
 	return w.formations[b]
