@@ -104,6 +104,18 @@ func TestModelExcuses(t *testing.T) {
 	}
 }
 
+// An initial voter that restarts without entries counts as crashed only if it has lost its bootstrapper.
+func TestModelExcusesInitialVoter(t *testing.T) {
+	for commands, want := range map[string]bool{"wait 9s": false, "wait 11s": true, "restart a": true} {
+		w := origin(t, "start abc; step aaaa; isolate b; round a; write a; "+commands)
+		w.noteRestart(w.node("b"), errors.New("any reason"))
+		isIntact := slices.ContainsFunc(w.intact, func(id transport.NodeID) bool { return id.Name() == "b" })
+		if isIntact == want {
+			t.Errorf("after %s: counts as crashed = %v, want %v", commands, !isIntact, want)
+		}
+	}
+}
+
 func origin(t *testing.T, commands string) *world {
 	s := newScript(t)
 	for command := range strings.SplitSeq("new seeds=abc; "+commands, ";") {
@@ -282,8 +294,8 @@ func (w *world) noteBootstrap(n *node) {
 }
 
 // noteRestart excuses it if half of the voters have lost their data, and n abandons the cluster after it has waited
-// for an unreachable survivor. An initial voter counts as crashed if it gives up before it has received any entries, or
-// has not started after 10 s without a leader; see testdata/initial_voters.txt.
+// for an unreachable survivor. An initial voter counts as crashed if it gives up on its bootstrapper before it has
+// received any entries, or has not started when n has had no leader for 10 s; see testdata/initial_voters.txt.
 func (w *world) noteRestart(n *node, reason error) {
 	_, abandons := reason.(LossError)
 	waited := w.now.Sub(n.machine.leaderlessSince)
@@ -295,9 +307,20 @@ func (w *world) noteRestart(n *node, reason error) {
 	switch {
 	case abandons && waited >= 30*time.Second && 2*len(w.intact) <= w.voters && w.countMissed(n) > 0:
 		w.acknowledged = 0
-	case n.log.last.Index == 0 && slices.Contains(w.intact, n.ID):
+	case n.log.last.Index == 0 && slices.Contains(w.intact, n.ID) && w.hasLostBootstrapper(n):
 		w.noteCrash(n)
 	}
+}
+
+// hasLostBootstrapper reports whether the incarnation that holds n's promise has ended, or has not answered n for 10 s.
+func (w *world) hasLostBootstrapper(n *node) bool {
+	p := n.machine.promise
+	if !p.isHeld() {
+		return false
+	}
+	to := w.node(p.to.Name())
+	wasSilent := !p.silentSince.IsZero() && w.now.Sub(p.silentSince) >= 10*time.Second
+	return !to.running || to.ID != p.to || wasSilent
 }
 
 // countMissed returns how many intact voters the last poll of n found silent.
