@@ -9,18 +9,18 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// namesakes is a node, and two processes with the name m: one that has moved, and one at its old address.
-type namesakes struct {
+// sharedName is a node, and two processes with the name m: one that has moved, and one at its old address.
+type sharedName struct {
 	node, moved, other *testNode
 	member             transport.Incarnation // the one that node considers a member, or 0
 }
 
-// withNamesakes runs f once with a node that dials m, and once with a node that m dials.
-func withNamesakes(t *testing.T, f func(*testing.T, *network, *namesakes)) {
+// withSharedName runs f once with a node that dials m, and once with a node that m dials.
+func withSharedName(t *testing.T, f func(*testing.T, *network, *sharedName)) {
 	for _, name := range []string{"a", "z"} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, n *network) {
-				s := new(namesakes)
+				s := new(sharedName)
 				s.node = n.add(t, name, func(c *Config) {
 					c.IsMember = func(id transport.NodeID) bool { return id.Incarnation() == s.member }
 				})
@@ -33,7 +33,7 @@ func withNamesakes(t *testing.T, f func(*testing.T, *network, *namesakes)) {
 }
 
 // contact reports whether from gets a response from the node.
-func (s *namesakes) contact(from *testNode) bool {
+func (s *sharedName) contact(from *testNode) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*helloTimeout)
 	defer cancel()
 	err := from.Ping(ctx, s.node.cfg.Addr)
@@ -42,7 +42,7 @@ func (s *namesakes) contact(from *testNode) bool {
 }
 
 // wantHolder checks that the name m leads to want, and keeps its connection while the other process makes contact.
-func (s *namesakes) wantHolder(t *testing.T, want, rejected *testNode) {
+func (s *sharedName) wantHolder(t *testing.T, want, rejected *testNode) {
 	t.Helper()
 	before, _ := s.node.peer("m", true).connection()
 	if s.contact(rejected) {
@@ -58,7 +58,7 @@ func (s *namesakes) wantHolder(t *testing.T, want, rejected *testNode) {
 }
 
 func TestMovedMemberKeepsItsName(t *testing.T) {
-	withNamesakes(t, func(t *testing.T, _ *network, s *namesakes) {
+	withSharedName(t, func(t *testing.T, _ *network, s *sharedName) {
 		s.member = s.moved.incarnation
 		if !s.contact(s.other) || !s.contact(s.moved) {
 			t.Fatal("a name that no member holds must go to the process that claims it")
@@ -68,7 +68,7 @@ func TestMovedMemberKeepsItsName(t *testing.T) {
 }
 
 func TestMemberKeepsNameOfMovedForeignProcess(t *testing.T) {
-	withNamesakes(t, func(t *testing.T, _ *network, s *namesakes) {
+	withSharedName(t, func(t *testing.T, _ *network, s *sharedName) {
 		s.member = s.other.incarnation
 		if !s.contact(s.moved) {
 			t.Fatal("no response")
@@ -84,7 +84,7 @@ func TestMemberKeepsNameOfMovedForeignProcess(t *testing.T) {
 
 // A node that has yet to join knows no members.
 func TestForeignProcessReplacesNoConnection(t *testing.T) {
-	withNamesakes(t, func(t *testing.T, _ *network, s *namesakes) {
+	withSharedName(t, func(t *testing.T, _ *network, s *sharedName) {
 		if err := s.node.Ping(t.Context(), "m"); err != nil {
 			t.Fatal(err)
 		}
@@ -98,7 +98,7 @@ func TestForeignProcessReplacesNoConnection(t *testing.T) {
 }
 
 func TestDeadMemberGivesUpItsName(t *testing.T) {
-	withNamesakes(t, func(t *testing.T, n *network, s *namesakes) {
+	withSharedName(t, func(t *testing.T, n *network, s *sharedName) {
 		s.member = s.moved.incarnation
 		if !s.contact(s.moved) {
 			t.Fatal("no response")

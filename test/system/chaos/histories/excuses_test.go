@@ -37,14 +37,14 @@ func autoscaledRecord() *record {
 	return r
 }
 
-func (r *record) form(cluster, previous string, at time.Duration, founders ...*node) *formation {
-	r.formations[cluster] = &formation{at: at, cluster: cluster, previous: previous, coordinator: founders[0],
-		founders: founders, visible: founders[0].visible(at)}
+func (r *record) form(cluster, previous string, at time.Duration, participants ...*node) *formation {
+	r.formations[cluster] = &formation{at: at, cluster: cluster, previous: previous, coordinator: participants[0],
+		participants: participants, visible: participants[0].visible(at)}
 	return r.formations[cluster]
 }
 
-// obstruct records an obstacle from one node to each of the others.
-func (r *record) obstruct(o obstacle, t span, from *node, others ...*node) {
+// breakLinks records a link fault from one node to each of the others.
+func (r *record) breakLinks(o linkFault, t span, from *node, others ...*node) {
 	for _, to := range others {
 		r.brokenLinks = append(r.brokenLinks, brokenLink{link{from, to, o}, t})
 	}
@@ -101,95 +101,95 @@ func TestSplitBrainExcuses(t *testing.T) {
 	}{
 		{"no fault", false, func(r *record) { r.split("", 105*sec) }},
 		{"all members are cut off", true, func(r *record) {
-			r.obstruct(cut, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(cut, during, r.d, r.a, r.b, r.c)
 			r.split("", 105*sec)
 		}},
 		{"one member is reachable", false, func(r *record) {
-			r.obstruct(cut, during, r.d, r.a, r.b)
+			r.breakLinks(cut, during, r.d, r.a, r.b)
 			r.split("", 105*sec)
 		}},
 		{"the partition has just ended", true, func(r *record) {
-			r.obstruct(cut, span{0, 100*sec - maxLag}, r.d, r.a, r.b, r.c)
+			r.breakLinks(cut, span{0, 100*sec - maxLag}, r.d, r.a, r.b, r.c)
 			r.split("", 105*sec)
 		}},
 		{"the partition ended earlier", false, func(r *record) {
-			r.obstruct(cut, span{0, 99*sec - maxLag}, r.d, r.a, r.b, r.c)
+			r.breakLinks(cut, span{0, 99*sec - maxLag}, r.d, r.a, r.b, r.c)
 			r.split("", 105*sec)
 		}},
 		{"the partition starts later", false, func(r *record) {
-			r.obstruct(cut, span{101 * sec, forever}, r.d, r.a, r.b, r.c)
+			r.breakLinks(cut, span{101 * sec, forever}, r.d, r.a, r.b, r.c)
 			r.split("", 105*sec)
 		}},
 		{"DNS omits all members", true, func(r *record) {
-			r.obstruct(unresolved, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(unresolved, during, r.d, r.a, r.b, r.c)
 			r.split("", 105*sec)
 		}},
 		{"DNS omits other pods", false, func(r *record) {
-			r.obstruct(unresolved, during, r.d, r.e)
+			r.breakLinks(unresolved, during, r.d, r.e)
 			r.split("", 105*sec)
 		}},
 		{"DNS returned a member 59 s ago", false, func(r *record) {
-			r.obstruct(unresolved, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(unresolved, during, r.d, r.a, r.b, r.c)
 			r.running[r.d].answers[ip(1)] = []time.Duration{41 * sec}
 			r.split("", 105*sec)
 		}},
 		{"DNS returned a member 61 s ago", true, func(r *record) {
-			r.obstruct(unresolved, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(unresolved, during, r.d, r.a, r.b, r.c)
 			r.running[r.d].answers[ip(1)] = []time.Duration{39 * sec}
 			r.split("", 105*sec)
 		}},
 		{"DNS omits all members, but the quorums intersect", false, func(r *record) {
 			r.autoscaled = false
-			r.obstruct(unresolved, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(unresolved, during, r.d, r.a, r.b, r.c)
 			r.split("", 105*sec)
 		}},
 		{"an extra process counts as a seed", true, func(r *record) {
 			r.autoscaled = false
-			r.obstruct(unresolved, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(unresolved, during, r.d, r.a, r.b, r.c)
 			r.split("", 105*sec).falseSeed = true
 		}},
 		{"no member is listed", true, func(r *record) {
 			r.discovery, r.seedsChange, r.d.currentSeeds = byName, true, []*node{r.d, r.e}
-			r.obstruct(unlisted, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(unlisted, during, r.d, r.a, r.b, r.c)
 			r.split("", 105*sec)
 		}},
 		{"one member is listed", false, func(r *record) {
 			r.discovery, r.seedsChange, r.d.currentSeeds = byName, true, []*node{r.c, r.d, r.e}
-			r.obstruct(unlisted, during, r.d, r.a, r.b)
+			r.breakLinks(unlisted, during, r.d, r.a, r.b)
 			r.split("", 105*sec)
 		}},
 		{"a recovery lists one member", false, func(r *record) {
 			r.discovery, r.seedsChange, r.d.currentSeeds = byName, true, []*node{r.c, r.d, r.e}
-			r.obstruct(unlisted, during, r.d, r.a, r.b)
+			r.breakLinks(unlisted, during, r.d, r.a, r.b)
 			r.split("1", 105*sec).ids = map[*node]string{r.c: "c1"}
 		}},
 		{"the listed member has restarted", true, func(r *record) {
 			r.discovery, r.seedsChange, r.d.currentSeeds = byName, true, []*node{r.c, r.d, r.e}
-			r.obstruct(unlisted, during, r.d, r.a, r.b)
+			r.breakLinks(unlisted, during, r.d, r.a, r.b)
 			r.split("1", 105*sec).ids = map[*node]string{r.c: "c2"}
 		}},
 		{"a recovery reaches only some members", true, func(r *record) {
-			r.obstruct(cut, during, r.d, r.a, r.b)
+			r.breakLinks(cut, during, r.d, r.a, r.b)
 			r.split("1", 105*sec)
 		}},
 		{"a recovery reaches all members", false, func(r *record) { r.split("1", 105*sec) }},
 		{"they merge after a minute", true, func(r *record) {
-			r.obstruct(cut, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(cut, during, r.d, r.a, r.b, r.c)
 			r.split("", during.to+maxMerge)
 		}},
 		{"they merge later", false, func(r *record) {
-			r.obstruct(cut, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(cut, during, r.d, r.a, r.b, r.c)
 			r.split("", during.to+maxMerge+sec)
 		}},
 		{"too few seeds vote", true, func(r *record) {
 			r.discovery, r.autoscaled = byName, false
-			r.obstruct(cut, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(cut, during, r.d, r.a, r.b, r.c)
 			r.see(99*sec, r.a, r.b, r.c)
 			r.split("", 105*sec)
 		}},
 		{"enough seeds vote", false, func(r *record) {
 			r.discovery, r.autoscaled = byName, false
-			r.obstruct(cut, during, r.d, r.a, r.b, r.c)
+			r.breakLinks(cut, during, r.d, r.a, r.b, r.c)
 			r.see(99*sec, r.a, r.b, r.c, r.e)
 			r.split("", 105*sec)
 		}},
@@ -229,7 +229,7 @@ func TestBootstrapExcuses(t *testing.T) {
 	} {
 		r := autoscaledRecord()
 		delete(r.running, r.c)
-		r.obstruct(unresolved, span{0, forever}, r.d, r.a)
+		r.breakLinks(unresolved, span{0, forever}, r.d, r.a)
 		r.running[r.d].answers[ip(1)] = []time.Duration{tt.answered}
 		r.checkBootstrap(r.form("2", "", 100*sec, r.d, r.e), []string{"d2", "e2"})
 		if got := r.failure.Load(); (got == nil) != tt.excused {
@@ -274,34 +274,34 @@ func TestLostWriteExcuses(t *testing.T) {
 		{"half crash, and the survivor is cut off", true, func(r *record) {
 			r.lose(at, r.a)
 			r.see(at, r.a, r.b)
-			r.obstruct(cut, span{at, forever}, r.c, r.b)
+			r.breakLinks(cut, span{at, forever}, r.c, r.b)
 		}},
 		{"half crash, and all survivors are unlisted", true, func(r *record) {
 			r.loseHalf(at, at)
-			r.obstruct(unlisted, span{at, forever}, r.a, r.c, r.d)
+			r.breakLinks(unlisted, span{at, forever}, r.a, r.c, r.d)
 		}},
 		{"half crash, and one survivor is unlisted", false, func(r *record) {
 			r.loseHalf(at, at+survivorWait)
-			r.obstruct(unlisted, span{at, forever}, r.a, r.d)
+			r.breakLinks(unlisted, span{at, forever}, r.a, r.d)
 		}},
 		{"half crash, and the survivors wait for each other", true, func(r *record) {
 			r.loseHalf(at, at+survivorWait-maxLag)
-			r.obstruct(cut, span{at, forever}, r.c, r.d)
+			r.breakLinks(cut, span{at, forever}, r.c, r.d)
 		}},
 		{"half crash, and the survivors give up early", false, func(r *record) {
 			r.loseHalf(at, at+survivorWait-maxLag-sec)
-			r.obstruct(cut, span{at, forever}, r.c, r.d)
-			r.obstruct(cut, span{at, forever}, r.d, r.c)
+			r.breakLinks(cut, span{at, forever}, r.c, r.d)
+			r.breakLinks(cut, span{at, forever}, r.d, r.c)
 		}},
 		{"half crash, and a non-voter is cut off", false, func(r *record) {
 			r.lose(at, r.a)
 			r.see(at, r.a, r.b)
-			r.obstruct(cut, span{at, forever}, r.c, r.d)
+			r.breakLinks(cut, span{at, forever}, r.c, r.d)
 		}},
 		{"fewer crash, and a survivor is cut off", false, func(r *record) {
 			r.lose(at, r.a)
 			r.see(at, r.a, r.b, r.c)
-			r.obstruct(cut, span{at, forever}, r.c, r.b)
+			r.breakLinks(cut, span{at, forever}, r.c, r.b)
 		}},
 		{"a node stops during its recovery", true, func(r *record) {
 			r.form("2", "1", at, r.a)
@@ -349,13 +349,13 @@ func TestCountsAsCrash(t *testing.T) {
 	}{
 		{"no fault", gaveUp, false, func(*record) {}},
 		{"a peer has stopped", gaveUp, true, func(r *record) { r.lastStop = sec }},
-		{"it was cut off", gaveUp, true, func(r *record) { r.obstruct(cut, always, r.a, r.b) }},
-		{"another node was cut off", gaveUp, false, func(r *record) { r.obstruct(cut, always, r.c, r.b) }},
+		{"it was cut off", gaveUp, true, func(r *record) { r.breakLinks(cut, always, r.a, r.b) }},
+		{"another node was cut off", gaveUp, false, func(r *record) { r.breakLinks(cut, always, r.c, r.b) }},
 		{"it holds entries", gaveUp, false, func(r *record) {
-			r.obstruct(cut, always, r.a, r.b)
+			r.breakLinks(cut, always, r.a, r.b)
 			r.write("1", span{}, r.a)
 		}},
-		{"another reason", "timed out", false, func(r *record) { r.obstruct(cut, always, r.a, r.b) }},
+		{"another reason", "timed out", false, func(r *record) { r.breakLinks(cut, always, r.a, r.b) }},
 		{"DNS was stale", taken, true, func(r *record) { r.breakDNS(true, 0) }},
 		{"DNS was only truncated", taken, false, func(r *record) { r.breakDNS(false, 1) }},
 	} {
@@ -383,7 +383,7 @@ func TestRecoveryLimit(t *testing.T) {
 		{"a needed voter never returns", []string{"a/1", "c/1", "e/1"}, 0, dnsMemory + maxHealing},
 	} {
 		r := autoscaledRecord()
-		r.obstruct(cut, span{0, tt.cutUntil}, r.a, r.b)
+		r.breakLinks(cut, span{0, tt.cutUntil}, r.a, r.b)
 		r.views = []view{{at: repaired, id: "a/1", voters: tt.voters}}
 		if got := r.recoveryLimit(repaired, running); got != tt.want {
 			t.Errorf("%s: recoveryLimit() = %v, want %v", tt.name, got, tt.want)
@@ -411,7 +411,7 @@ func TestReplicaLimit(t *testing.T) {
 	}
 }
 
-// A fault is an obstacle only between the nodes that it affects.
+// A fault breaks only the links between the nodes that it affects.
 func TestRecordLinks(t *testing.T) {
 	r := newRecord(&service{discovery: byName})
 	for n, p := range r.running {
@@ -432,7 +432,7 @@ func TestRecordLinks(t *testing.T) {
 	}
 	r.repairDNS()
 	for _, l := range r.brokenLinks {
-		if isOpen := l.span.to == forever; isOpen == (l.obstacle == unresolved) {
+		if isOpen := l.span.to == forever; isOpen == (l.fault == unresolved) {
 			t.Errorf("the link from %s to %s ends at %v", l.link.from.name, l.link.to.name, l.span.to)
 		}
 	}

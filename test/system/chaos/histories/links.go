@@ -18,22 +18,22 @@ const (
 	dnsMemory = time.Minute
 )
 
-// obstacle is a set of reasons why one node may not find another.
-type obstacle uint8
+// linkFault is a set of reasons why one node may not find another.
+type linkFault uint8
 
 const (
-	cut        obstacle = 1 << iota // the network drops packets, in either direction
-	unresolved                      // DNS has a stale record of a seed, or may omit it from a truncated response
-	unlisted                        // the other node is a seed, but not in this node's seed list
+	cut        linkFault = 1 << iota // the network drops packets, in either direction
+	unresolved                       // DNS has a stale record of a seed, or may omit it from a truncated response
+	unlisted                         // the other node is a seed, but not in this node's seed list
 )
 
-// link is an obstacle between two nodes.
+// link is a pair of nodes, and the fault between them.
 type link struct {
 	from, to *node
-	obstacle obstacle
+	fault    linkFault
 }
 
-// brokenLink is a period in which a link had an obstacle.
+// brokenLink is a period in which a link had a fault.
 type brokenLink struct {
 	link
 	span
@@ -52,7 +52,7 @@ func (t span) overlaps(other span) bool { return t.from <= other.to && other.fro
 // before returns the span of length d that ends at t.
 func before(t, d time.Duration) span { return span{t - d, t} }
 
-// recordLinks records the current obstacles. Call it after each change of the processes, the cuts or DNS.
+// recordLinks records the current link faults. Call it after each change of the processes, the cuts or DNS.
 func (w *world) recordLinks() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -64,7 +64,7 @@ func (w *world) recordLinks() {
 				if from != to && w.isCut(from, to) {
 					current[link{from, to, cut}] = true
 				}
-				if o := from.obstacleToSeed(to); o != 0 {
+				if o := from.faultToSeed(to); o != 0 {
 					current[link{from, to, o}] = true
 				}
 			}
@@ -86,8 +86,8 @@ func (w *world) isCut(a, b *node) bool {
 	return slices.ContainsFunc(w.cuts, func(cuts func(from, to *node) bool) bool { return cuts(a, b) || cuts(b, a) })
 }
 
-// obstacleToSeed returns what keeps n from discovering another running node that is a seed, or 0. The caller holds mu.
-func (n *node) obstacleToSeed(other *node) obstacle {
+// faultToSeed returns what keeps n from discovering another running node that is a seed, or 0. The caller holds mu.
+func (n *node) faultToSeed(other *node) linkFault {
 	name := n.service.name
 	if n.discovery != byDNS {
 		name = other.host + "." + name
@@ -108,10 +108,10 @@ func (n *node) lists(other *node) bool {
 	return !other.extra && (n.discovery != byName || slices.Contains(n.currentSeeds, other))
 }
 
-// wasBroken reports whether a link with one of the obstacles matched at some point of t. The caller holds mu.
-func (w *world) wasBroken(t span, obstacles obstacle, match func(link) bool) bool {
+// wasBroken reports whether a link with one of the faults matched at some point of t. The caller holds mu.
+func (w *world) wasBroken(t span, faults linkFault, match func(link) bool) bool {
 	return slices.ContainsFunc(w.brokenLinks, func(l brokenLink) bool {
-		return l.obstacle&obstacles != 0 && l.overlaps(t) && match(l.link)
+		return l.fault&faults != 0 && l.overlaps(t) && match(l.link)
 	})
 }
 
@@ -123,15 +123,15 @@ func between(from, to *node) func(link) bool {
 	return func(l link) bool { return l.from == from && l.to == to }
 }
 
-// isHealing reports whether one of the obstacles has come between the service's nodes within the last maxMerge.
-func (s *service) isHealing(obstacles obstacle) bool {
+// isHealing reports whether one of the faults has come between the service's nodes within the last maxMerge.
+func (s *service) isHealing(faults linkFault) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.wasBroken(before(time.Since(s.start), maxMerge), obstacles, among(s.nodes))
+	return s.wasBroken(before(time.Since(s.start), maxMerge), faults, among(s.nodes))
 }
 
-// separators returns the obstacles that can separate two clusters. DNS cannot if any two bootstrap quorums intersect.
-func (s *service) separators() obstacle {
+// separators returns the faults that can separate two clusters. DNS cannot if any two bootstrap quorums intersect.
+func (s *service) separators() linkFault {
 	hasSmallQuorum := s.fewSeeds || s.bootstrapQuorumOption == 1 || s.autoscaled
 	if hasSmallQuorum || s.seedsChange {
 		return cut | unresolved

@@ -18,14 +18,14 @@ const maxMerge = time.Minute
 
 // formation is the bootstrap or the recovery of a cluster.
 type formation struct {
-	at          time.Duration
-	cluster     string
-	previous    string // the cluster that it was recovered from, if any
-	coordinator *node
-	founders    []*node          // the nodes that took part in a bootstrap
-	visible     []*node          // the nodes that the coordinator could discover and reach throughout its attempt
-	ids         map[*node]string // the ID that each node had at the time
-	falseSeed   bool             // an extra process took part under the name of a seed, whose DNS record was stale
+	at           time.Duration
+	cluster      string
+	previous     string // the cluster that it was recovered from, if any
+	coordinator  *node
+	participants []*node          // the nodes that took part in a bootstrap
+	visible      []*node          // the nodes that the coordinator could discover and reach throughout its attempt
+	ids          map[*node]string // the ID that each node had at the time
+	falseSeed    bool             // an extra process took part under the name of a seed, whose DNS record was stale
 }
 
 // recordFormation records that n has bootstrapped a cluster with the given node IDs, or has recovered one.
@@ -42,7 +42,7 @@ func (n *node) recordFormation(cluster, previous string, ids []string) {
 		f.ids[other] = id
 		if slices.Contains(ids, id) {
 			hasSeedName := slices.ContainsFunc(n.nodes, func(seed *node) bool { return seed.isNamedIn(id) })
-			f.founders = append(f.founders, other)
+			f.participants = append(f.participants, other)
 			f.falseSeed = f.falseSeed || (other.extra && hasSeedName)
 		}
 	}
@@ -82,11 +82,11 @@ func (s *service) checkBootstrap(f *formation, ids []string) {
 			"of the %d voters of another cluster", s.title(), len(ids), len(s.seeds), s.targetVoters())
 	}
 	tookPart := func(seed *node) bool { return slices.ContainsFunc(ids, seed.isNamedIn) }
-	for _, n := range f.founders {
+	for _, n := range f.participants {
 		rest := slices.DeleteFunc(slices.Clone(n.currentSeeds), tookPart)
 		if 2*len(rest) > len(n.currentSeeds) {
 			s.fail("no bootstrap quorum in %s: %s bootstrapped, although %s are a majority of the seeds of %s",
-				s.title(), namesOf(f.founders), namesOf(rest), n.name)
+				s.title(), namesOf(f.participants), namesOf(rest), n.name)
 		}
 	}
 }
@@ -173,17 +173,17 @@ func (s *service) judgeSplit(evidence split) string {
 	a := s.lineage(evidence.clusters[0])
 	b := s.lineage(evidence.clusters[1])
 	nodes := s.membersOf(slices.Concat(a, b))
-	obstacles := s.separators()
+	faults := s.separators()
 	hasFalseSeed := slices.ContainsFunc(slices.Concat(a, b), func(f *formation) bool { return f.falseSeed })
 	if hasFalseSeed {
-		obstacles |= unresolved
+		faults |= unresolved
 	}
-	cause := cmp.Or(s.formedApart(a, b, nodes, obstacles), s.formedApart(b, a, nodes, obstacles))
+	cause := cmp.Or(s.formedApart(a, b, nodes, faults), s.formedApart(b, a, nodes, faults))
 	if cause == nil {
 		return "the second cluster formed while it could discover and reach the first"
 	}
 	healing := before(evidence.from, maxMerge)
-	if cause.at < healing.from && !s.wasBroken(healing, obstacles, among(nodes)) {
+	if cause.at < healing.from && !s.wasBroken(healing, faults, among(nodes)) {
 		return fmt.Sprintf("their nodes could discover and reach each other for %v", maxMerge)
 	}
 	if s.isStatic() && !hasFalseSeed && !s.lackedVoters(evidence, cause) {
@@ -206,7 +206,7 @@ func (s *service) membersOf(clusters []*formation) []*node {
 	members := map[*node]bool{}
 	for _, f := range clusters {
 		members[f.coordinator] = true
-		for _, n := range f.founders {
+		for _, n := range f.participants {
 			members[n] = true
 		}
 		for _, x := range s.writes {
@@ -217,10 +217,10 @@ func (s *service) membersOf(clusters []*formation) []*node {
 }
 
 // formedApart returns the latest formation in the lineage own that could not avoid a split from the lineage other, or
-// nil if there is none. That needs an obstacle between their nodes at that time. The coordinator must also have been
+// nil if there is none. That needs a link fault between their nodes at that time. The coordinator must also have been
 // unable to see any node of the other cluster, unless it recovered from that cluster: a survivor may consent to a
 // recovery, and yet continue with voters that return. The caller holds mu.
-func (s *service) formedApart(own, other []*formation, nodes []*node, obstacles obstacle) *formation {
+func (s *service) formedApart(own, other []*formation, nodes []*node, faults linkFault) *formation {
 	root := other[len(other)-1]
 	isRelated := slices.Contains(own, root)
 	for _, f := range own {
@@ -228,7 +228,7 @@ func (s *service) formedApart(own, other []*formation, nodes []*node, obstacles 
 			break
 		}
 		attempt := before(f.at, maxLag)
-		wasApart := s.wasBroken(attempt, obstacles, among(nodes)) || s.listedNoMember(f, other)
+		wasApart := s.wasBroken(attempt, faults, among(nodes)) || s.listedNoMember(f, other)
 		sawOther := slices.ContainsFunc(f.visible, func(n *node) bool { return s.stayedIn(other, n, f.at) })
 		if wasApart && (isRelated || !sawOther) {
 			return f
