@@ -157,6 +157,7 @@ func (in *instance) use(t *testing.T, key string) {
 		"Update": func() {
 			_, _ = r.Update(ctx, key, func(v string, _ bool) (string, error) { return v + "+", nil })
 		},
+		"a warning":      func() { _ = r.Set(ctx, key+" unitless", "v", imdgo.TTL(1)) },
 		"Increment":      func() { _, _ = in.counters.Increment(ctx, key, 1) },
 		"Invalidate":     func() { _ = r.Invalidate(ctx, key) },
 		"InvalidateTags": func() { _ = c.InvalidateTags(ctx, key) },
