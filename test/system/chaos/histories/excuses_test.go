@@ -23,7 +23,7 @@ func newRecord(s *service) *record {
 	all := newWorld(Config{}).addSeeds(s, 5)
 	for i, n := range all {
 		n.currentSeeds = all
-		s.running[n] = &process{addr: ip(byte(1 + i)), answers: map[netip.Addr][]time.Duration{}}
+		s.running[n] = &process{addr: ip(byte(1 + i)), lookups: map[netip.Addr][]time.Duration{}}
 	}
 	r := &record{s, all[0], all[1], all[2], all[3], all[4]}
 	r.form("1", "", 0, r.a, r.b, r.c)
@@ -130,12 +130,12 @@ func TestSplitBrainExcuses(t *testing.T) {
 		}},
 		{"DNS returned a member 59 s ago", false, func(r *record) {
 			r.breakLinks(unresolved, during, r.d, r.a, r.b, r.c)
-			r.running[r.d].answers[ip(1)] = []time.Duration{41 * sec}
+			r.running[r.d].lookups[ip(1)] = []time.Duration{41 * sec}
 			r.split("", 105*sec)
 		}},
 		{"DNS returned a member 61 s ago", true, func(r *record) {
 			r.breakLinks(unresolved, during, r.d, r.a, r.b, r.c)
-			r.running[r.d].answers[ip(1)] = []time.Duration{39 * sec}
+			r.running[r.d].lookups[ip(1)] = []time.Duration{39 * sec}
 			r.split("", 105*sec)
 		}},
 		{"DNS omits all members, but the quorums intersect", false, func(r *record) {
@@ -221,7 +221,7 @@ func TestBootstrapExcuses(t *testing.T) {
 	for _, tt := range []struct {
 		name     string
 		excused  bool
-		answered time.Duration // when DNS returned the one pod that it may omit
+		returned time.Duration // when DNS returned the one pod that it may omit
 	}{
 		{"a pod was returned too long ago", true, 97 * sec},
 		{"a pod was returned in time", false, 98 * sec},
@@ -230,7 +230,7 @@ func TestBootstrapExcuses(t *testing.T) {
 		r := autoscaledRecord()
 		delete(r.running, r.c)
 		r.breakLinks(unresolved, span{0, forever}, r.d, r.a)
-		r.running[r.d].answers[ip(1)] = []time.Duration{tt.answered}
+		r.running[r.d].lookups[ip(1)] = []time.Duration{tt.returned}
 		r.checkBootstrap(r.form("2", "", 100*sec, r.d, r.e), []string{"d2", "e2"})
 		if got := r.failure.Load(); (got == nil) != tt.excused {
 			t.Errorf("%s: want excused = %v", tt.name, tt.excused)

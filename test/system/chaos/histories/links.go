@@ -43,8 +43,8 @@ type brokenLink struct {
 type process struct {
 	started time.Duration
 	addr    netip.Addr
-	// answers holds the times at which the process received each address in a response for the service's name.
-	answers map[netip.Addr][]time.Duration
+	// lookups holds the times at which the process received each address in a response for the service's name.
+	lookups map[netip.Addr][]time.Duration
 }
 
 func (t span) overlaps(other span) bool { return t.from <= other.to && other.from <= t.to }
@@ -148,7 +148,7 @@ func (n *node) discovered(now, memory time.Duration) (found []*node) {
 	}
 	isRemembered := func(at time.Duration) bool { return now-memory < at && at <= now-attemptTime }
 	for other, p := range n.running {
-		isReturned := slices.ContainsFunc(own.answers[p.addr], isRemembered) ||
+		isReturned := slices.ContainsFunc(own.lookups[p.addr], isRemembered) ||
 			!n.wasBroken(before(now, pollAge), unresolved, between(n, other))
 		if n.lists(other) && p.started <= now-pollAge && isReturned {
 			found = append(found, other)
@@ -162,6 +162,6 @@ func (w *world) recordAnswer(p *process, addrs []netip.Addr) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, addr := range addrs {
-		p.answers[addr] = append(p.answers[addr], time.Since(w.start))
+		p.lookups[addr] = append(p.lookups[addr], time.Since(w.start))
 	}
 }

@@ -158,7 +158,7 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 	n.network.Revive(addr.String())
 	n.applyCuts()
 	n.publishDNS()
-	p := &process{started: time.Since(n.start), addr: addr, answers: map[netip.Addr][]time.Duration{}}
+	p := &process{started: time.Since(n.start), addr: addr, lookups: map[netip.Addr][]time.Duration{}}
 	names := resolver{dnsServer: n.dns, namespace: n.namespace}
 	serviceName := names.qualify(n.service.name)
 	names.observe = func(host string, addrs []netip.Addr) {
