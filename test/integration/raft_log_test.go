@@ -79,6 +79,35 @@ func TestBrieflyLaggingFollowerCatchesUpFromLog(t *testing.T) {
 	})
 }
 
+// A pod is replaced during writes. If the leader retained its log for the pod that has left, the log would stay as
+// full as during the new pod's snapshot transfer, and loaded values would have to wait.
+func TestDepartedMemberDoesNotHoldBackLoadedValues(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(smallNode...))
+		m := mapOn[[]byte](t, c, c.Leader().Name, "pages")
+		write := func(batches int) {
+			for range batches {
+				setPages(t, m, "page", 2, 64<<10)
+			}
+		}
+		write(8) // the log is compacted, so a new member needs a snapshot
+		ok(t, c.Converged(ctx))
+		c.Leave(c.Followers()[0].Name)
+		write(8)
+		ok(t, c.Start("n4").Cache.WaitReady(ctx))
+		for i := range 32 {
+			write(1)
+			key := fmt.Sprint(i)
+			_, err := m.GetOrLoad(ctx, key, func(context.Context, string) ([]byte, error) { return []byte(key), nil })
+			ok(t, err)
+			if _, stored := m.Get(key); !stored {
+				t.Fatalf("the value of load %d was not stored", i)
+			}
+		}
+	})
+}
+
 // A follower is disconnected for so long that it needs a snapshot, although the snapshot is only one batch
 // ahead. The follower drops its old state first.
 func TestFollowerDropsOldStateBeforeInstallingSnapshot(t *testing.T) {

@@ -105,14 +105,14 @@ func (s *memoryStorage) tryCompaction() bool {
 //     were the only entry left, Raft would fail to find its predecessor and resend the same snapshot forever.
 //   - A leader keeps the entries that a connected follower has not acknowledged, as long as an eighth of
 //     the log budget is free. Otherwise, a follower that is descheduled for ten milliseconds and falls one
-//     batch behind would need a full snapshot.
+//     batch behind would need a full snapshot. A removed member acknowledges nothing more, so it does not count.
 func (s *memoryStorage) firstRetained() (first uint64, lagging bool) {
 	applied := s.fsm.applied().Index
 	if !s.node.IsLeader() || s.space.isExhausted() {
 		return applied, false
 	}
 	first, _ = s.log.FirstIndex() // never fails in memory
-	slowest, ok := s.node.rpc.Progress.MinMatchIndex(first)
+	slowest, ok := s.node.rpc.Progress.MinMatchIndex(s.node.Servers().IDs(), first)
 	if !ok || slowest >= applied {
 		return applied, false
 	}

@@ -2,6 +2,7 @@ package raftrpc
 
 import (
 	"io"
+	"slices"
 	"sort"
 	"sync"
 	"time"
@@ -83,16 +84,16 @@ func (p *Progress) forget(id transport.NodeID) {
 	delete(p.followers, id)
 }
 
-// MinMatchIndex returns the lowest match index among connected followers, or false if there are none. It
-// ignores those that need a snapshot anyway, because the log now starts at the index first.
-func (p *Progress) MinMatchIndex(first uint64) (index uint64, ok bool) {
+// MinMatchIndex returns the lowest match index among the connected followers in members, or false if there are none.
+// It ignores those that need a snapshot anyway, because the log now starts at the index first.
+func (p *Progress) MinMatchIndex(members []transport.NodeID, first uint64) (index uint64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, c := range p.followers {
 		switch {
 		case time.Since(c.lastContact) > contactTimeout:
 			delete(p.followers, id)
-		case c.matchIndex+1 < first:
+		case c.matchIndex+1 < first, !slices.Contains(members, id):
 		case !ok || c.matchIndex < index:
 			index = c.matchIndex
 			ok = true

@@ -9,18 +9,22 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // The leader's log retains the entries that the slowest connected follower has not acknowledged.
 func TestProgressFollowsTheSlowestConnectedFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var p Progress
+		members := []transport.NodeID{"b", "c", "d", "e"}
 		want := func(index uint64, ok bool) {
 			t.Helper()
-			if got, gotOK := p.MinMatchIndex(11); got != index || gotOK != ok {
+			if got, gotOK := p.MinMatchIndex(members, 11); got != index || gotOK != ok {
 				t.Errorf("the slowest follower is at %d, %v; want %d, %v", got, gotOK, index, ok)
 			}
 		}
+		p.advance("removed", 10)
 		want(0, false)
 		p.advance("b", 10)
 		p.advance("c", 20)
