@@ -52,6 +52,7 @@ const (
 	Probe          // a Read that also reports Result.Member
 	Commit         // changes a row of the database to the version Value; it only reports Result.Member
 	Gaps           // counts the invalidation gaps that the process has seen, in Result.Value
+	Snapshots      // counts the snapshot transfers to the process that have ended, in Result.Value
 )
 
 var kindNames = []string{
@@ -85,6 +86,7 @@ var kindNames = []string{
 	Probe:           "Probe",
 	Commit:          "Commit",
 	Gaps:            "Gaps",
+	Snapshots:       "Snapshots",
 }
 
 func (k Kind) String() string { return kindNames[k] }
@@ -276,7 +278,10 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 		res.Member = c.member()
 		return nil
 	case Gaps:
-		res.Value, err = c.gaps()
+		res.Value, err = c.counter("imdgo_invalidation_gaps_total")
+		return err
+	case Snapshots:
+		res.Value, err = c.counter("imdgo_snapshot_transfers_total", monitor.Label{Name: "direction", Value: "in"})
 		return err
 	case Pending:
 		res.Pending = c.cache.Stats().PendingInvalidations
@@ -411,14 +416,20 @@ func (c *Caller) inspect() Node {
 	}
 }
 
-func (c *Caller) gaps() (int64, error) {
-	const name = "imdgo_invalidation_gaps_total"
-	for _, m := range c.cache.Cluster().Metrics() {
-		if m.Name == name {
-			return int64(m.Samples[0].Value), nil
+// counter returns the sum of a metric's samples that have all the given labels.
+func (c *Caller) counter(name string, labels ...monitor.Label) (sum int64, _ error) {
+	metrics := c.cache.Cluster().Metrics()
+	i := slices.IndexFunc(metrics, func(m monitor.Metric) bool { return m.Name == name })
+	if i < 0 {
+		return 0, errors.New("there is no metric " + name)
+	}
+	for _, s := range metrics[i].Samples {
+		isMissing := func(l monitor.Label) bool { return !slices.Contains(s.Labels, l) }
+		if !slices.ContainsFunc(labels, isMissing) {
+			sum += int64(s.Value)
 		}
 	}
-	return 0, errors.New("there is no metric " + name)
+	return sum, nil
 }
 
 func (c *Caller) isHealthy() bool {

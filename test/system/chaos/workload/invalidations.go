@@ -215,7 +215,7 @@ func (w *invalidations) hang(c *Client) {
 }
 
 // hangRepeatedly makes more calls for a key on one node than that may run loads. All their queries hang. The calls
-// around them show whether the loads started in an outage, or spanned a gap; see checkTwoLoads.
+// around them show whether the loads started in an outage, or spanned a gap or a snapshot; see checkTwoLoads.
 func hangRepeatedly(c *Client, name, key string) {
 	node := c.AnyNode()
 	do := func(kind call.Kind) {
@@ -223,8 +223,10 @@ func hangRepeatedly(c *Client, name, key string) {
 	}
 	do(call.Gaps)
 	do(call.Probe)
+	do(call.Snapshots)
 	for range maxLoads + 2 {
 		do(call.Load)
+		do(call.Snapshots)
 	}
 	time.Sleep(maxGapNotice)
 	do(call.Probe)

@@ -263,6 +263,34 @@ func TestAtMostTwoLoadsPerKey(t *testing.T) {
 	}
 }
 
+func TestEndOfSnapshotAllowsOneCallAThirdLoad(t *testing.T) {
+	for name, c := range map[string]struct {
+		earlier       int
+		snapshots     [3]int64 // before the call, after it, and after the next one
+		wantViolation string
+	}{
+		"during the call":      {2, [3]int64{0, 1, 1}, ""},
+		"before the call":      {2, [3]int64{1, 1, 1}, "3 loads"},
+		"during the next call": {2, [3]int64{0, 0, 1}, "3 loads"},
+		"a fourth load":        {3, [3]int64{0, 1, 1}, "4 loads"},
+	} {
+		var h history
+		add := func(kind call.Kind, result call.Result) {
+			h.add("a", int64(2*len(h)), int64(2*len(h)+1), call.Call{Kind: kind, Map: call.Rows, Keys: oneKey}, result)
+		}
+		add(call.Gaps, call.Result{})
+		add(call.Probe, call.Result{Outcome: call.Absent})
+		add(call.Snapshots, call.Result{Value: c.snapshots[0]})
+		add(call.Load, call.Result{Queries: []call.Query{{Map: call.Rows, Keys: oneKey, Earlier: c.earlier}}})
+		add(call.Snapshots, call.Result{Value: c.snapshots[1]})
+		add(call.Load, call.Result{})
+		add(call.Snapshots, call.Result{Value: c.snapshots[2]})
+		add(call.Probe, call.Result{Outcome: call.Absent})
+		add(call.Gaps, call.Result{})
+		expect(t, name, &invalidations{}, runAfter(Restart), h, c.wantViolation)
+	}
+}
+
 // isolatedRun returns a run in which node a has no leader for the first 7 s.
 func isolatedRun() *Run {
 	return &Run{InProcess: true, Start: epoch, Outages: []Outage{{[]string{"a"}, epoch, epoch.Add(7 * time.Second)}}}

@@ -175,13 +175,31 @@ func checkTwoLoads(run *Run, calls []*Event) *Violation {
 	for _, e := range calls {
 		for _, q := range e.Result.Queries {
 			key := mapKey{e.Call.Map, q.Keys[0]} // the query for a row belongs to the calls for its page
-			if q.Earlier >= maxLoads && isJudged[key] {
+			if isJudged[key] && q.Earlier >= loadLimit(byKey[key], e) {
 				return violation(fmt.Sprintf("%s ran %d loads of one key of the map %s at a time", e.Node, q.Earlier+1,
 					q.Map), byKey[key]...)
 			}
 		}
 	}
 	return nil
+}
+
+// loadLimit returns how many loads may run once load has started its own. calls are those of hangRepeatedly.
+//
+// The wait for a snapshot is an outage, although the probe of a partition may pass. Its end makes the running loads too
+// old, but a caller that has joined them keeps them running beside its own. The next caller replaces them.
+func loadLimit(calls []*Event, load *Event) int {
+	i := slices.Index(calls, load)
+	if i < 1 || i+1 == len(calls) {
+		return maxLoads
+	}
+	before := calls[i-1]
+	after := calls[i+1]
+	areCounts := before.Call.Kind == call.Snapshots && after.Call.Kind == call.Snapshots
+	if areCounts && after.Result.Value > before.Result.Value {
+		return maxLoads + 1
+	}
+	return maxLoads
 }
 
 // stayedCurrent reports whether the calls of hangRepeatedly show that neither the end of an outage nor a gap has made

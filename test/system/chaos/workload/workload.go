@@ -144,6 +144,8 @@ func (e *Event) String() string {
 		fmt.Fprintf(&b, ": %s", e.Result.Error)
 	case e.Call.Kind == call.Probe || e.Call.Kind == call.Commit:
 		fmt.Fprintf(&b, " in cluster %s, %+v", e.cluster(), e.Result.Member)
+	case e.Call.Kind == call.Gaps || e.Call.Kind == call.Snapshots:
+		fmt.Fprintf(&b, " %d", e.Result.Value)
 	case e.Call.Kind == call.Bookmark:
 		fmt.Fprintf(&b, " %s", e.Result.Bookmark)
 	case e.Call.Kind == call.Watch:
