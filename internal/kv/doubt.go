@@ -61,6 +61,9 @@ func (s *Shard) gapMargin() int64 {
 // DataID returns a number that changes when no running load may store its value, or 0 if it is unknown. That is when
 // the shard's group loses all its entries, or for a partition, when a gap ends.
 func (s *Shard) DataID() uint64 {
+	if s.Store.checkIns == nil { // the entries last as long as this process, which is their only writer
+		return 1
+	}
 	id := s.Group.DataID()
 	if id == 0 || s.at.IsMetadata() {
 		return id

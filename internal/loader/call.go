@@ -37,7 +37,7 @@ type call struct {
 	owner           *waiter // whose function the call runs; nil for a refresh
 	done            chan struct{}
 	created         uint64        // Group.sequence when the call was created
-	cluster, outage uint64        // the shard's cluster ID and outage number when the call was created
+	cluster, outage uint64        // the shard's DataID and outage number when the call was created
 	period          local.Period  // the shard's period before the call read baseVersion
 	baseVersion     atomic.Uint64 // the load reflects all changes up to this version
 	tagsVersion     uint64        // the load reflects all tag invalidations up to this version; set before it starts
@@ -71,6 +71,10 @@ type result struct {
 
 // inSameCluster reports whether versions from the start of the call can be compared with current ones.
 func (c *call) inSameCluster() bool { return c.cluster == 0 || c.cluster == c.shard.DataID() }
+
+// precedesJoin reports whether the load started before this node knew the shard's DataID. Its value must not be stored:
+// a cluster that forms later has no record of the invalidations that were lost in between.
+func (c *call) precedesJoin() bool { return c.cluster == 0 }
 
 // oldVersions returns the versions of the entries that calls are known to replace, or nil if there are none.
 func oldVersions(calls []*call) (old []uint64) {

@@ -43,6 +43,7 @@ type entryID struct {
 type faults struct {
 	outage       uint64 // the node knows that it has no leader
 	unresponsive bool   // the leader does not respond, but the node has not noticed yet
+	joining      bool   // the node belongs to no cluster yet
 	lagging      bool   // the replica applies nothing
 	noReplica    bool   // the node does not hold the partition
 	installs     uint64 // how many snapshots the replica has installed
@@ -206,11 +207,15 @@ func (s *fakeShard) Version() uint64 { return read(s, func() uint64 { return s.a
 
 func (s *fakeShard) Err() error     { return nil }
 func (s *fakeShard) Outage() uint64 { return read(s, func() uint64 { return s.outage }) }
-func (s *fakeShard) DataID() uint64 { return read(s, func() uint64 { return 1 + s.dataLosses }) }
+func (s *fakeShard) DataID() uint64 { return s.Period().DataID }
 
 func (s *fakeShard) Period() local.Period {
 	f := read(s, func() faults { return s.faults })
-	return local.Period{DataID: 1 + f.dataLosses, Installs: f.installs, Outage: f.outage, HasReplica: !f.noReplica}
+	p := local.Period{DataID: 1 + f.dataLosses, Installs: f.installs, Outage: f.outage, HasReplica: !f.noReplica}
+	if f.joining {
+		p.DataID = 0
+	}
+	return p
 }
 
 func (s *fakeShard) IsReplaced(key string, version uint64) bool {

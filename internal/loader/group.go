@@ -1,6 +1,7 @@
 package loader
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -147,6 +148,7 @@ func (g *Group) startLoad(f *fetch, batches []*batch) (dropped []*batch, ok bool
 		c.state = loading
 		c.sequence = g.nextSequence()
 		c.start = now
+		c.cluster = cmp.Or(c.cluster, c.shard.DataID()) // the node may have joined while c waited for its lease
 		g.offer(c)
 		replaced = append(replaced, c.keyState.replacedBy(c)...)
 	}

@@ -78,6 +78,30 @@ func TestLoadFromOutageIsNeitherSharedNorStoredAfterIt(t *testing.T) {
 	})
 }
 
+// The node may go on to join a new cluster, which knows nothing of the invalidations since the start of the load.
+func TestLoadFromBeforeJoinIsNotStored(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		f.shard.inject(faults{joining: true})
+		c := f.get("k")
+		f.shard.heal()
+		f.wantQuery("k").reply("old")
+		c.want("old")
+		f.wantNotStored("k")
+		f.load("k", "new")
+	})
+}
+
+func TestValueIsCachedLocallyUntilJoin(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		f.shard.inject(faults{joining: true})
+		f.load("k", "old")
+		f.get("k").want("old")
+		f.shard.heal()
+		f.load("k", "new")
+		f.wantStored("k", "new")
+	})
+}
+
 func TestLinearizableMapUsesNoLocalValue(t *testing.T) {
 	runBothKinds(t, func(f *fixture) {
 		f.shard.inject(faults{outage: 1})

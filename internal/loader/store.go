@@ -39,7 +39,8 @@ func (f *fetch) store(_ int, b *batch) error {
 	defer b.releaseHold(absent)
 	var values, removals, shadows []*call
 	outage := b.shard.Outage()
-	mayWrite := outage == 0 && (b.lease != nil || b.isFill)
+	isCoordinated := b.lease != nil || b.isFill
+	mayWrite := outage == 0 && isCoordinated && !slices.ContainsFunc(b.calls, (*call).precedesJoin)
 	for i, c := range b.calls {
 		r := &c.loaded
 		absent[i] = !r.found && r.err == nil && !r.precedesGap

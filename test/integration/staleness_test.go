@@ -436,6 +436,21 @@ func TestInvalidationThatTheClusterForgets(t *testing.T) {
 			s.WaitReady()
 			s.wantFresh(loss)
 		}},
+		// A store of those loads would wait for the next cluster, which has no record of n3 or its commit.
+		"a restart of all nodes, with loads before they have joined": {play: func(s *priceService) {
+			s.Kill("n1")
+			s.Kill("n2")
+			time.Sleep(2 * time.Second) // until n3 no longer refers n1 to a leader
+			s.Start("n1")
+			s.readAll("n1")
+			loss := time.Now()
+			s.price.Add(1)
+			s.Kill("n3")
+			s.Start("n2")
+			s.Start("n3")
+			s.WaitReady()
+			s.wantFresh(loss)
+		}},
 		"a removed process rejoins, and crashes": {play: func(s *priceService) {
 			_, a, _ := s.roles()
 			s.Isolate(a)
