@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/node"
 )
 
 // UnknownVersion is the version that [Shard.Track] returns for a partition if this node has applied none. It precedes
@@ -63,11 +64,28 @@ type Loaded struct {
 // been invalidated after version tagsSince. It uses as few operations as their size allows, and returns the
 // number of skipped values and, after an error, the number of failed ones. If a value is too large, it
 // removes the entry that the value would have replaced. Operations without a removal are optional; see
-// [forward.WithOptional].
-func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tagsSince uint64,
+// [forward.WithOptional]. The age of the entries counts from loadEnd, so that a delayed write does not look newer.
+func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tagsSince uint64, loadEnd node.Moment,
 	ttl command.TTL) (skipped, failed int, err error) {
-	loadedAt, _ := s.Store.node.Time() // a write that is delayed beyond the end of a gap must not look newer
+	if len(values) == 0 {
+		return 0, 0, nil
+	}
+	now, isKnown := s.Store.awaitTime()
+	if !isKnown {
+		return 0, len(values), errs.ErrNoLeader
+	}
+	loadedAt := max(now-int64(s.Store.node.Since(loadEnd)), 1)
 	return s.setIfUnchanged(ctx, values, since, tagsSince, loadedAt, ttl)
+}
+
+// awaitTime returns the cluster time. A node that has just started waits for it, for at most the cache's timeout.
+func (s *Store) awaitTime() (int64, bool) {
+	if now, isKnown := s.node.Time(); isKnown {
+		return now, true
+	}
+	ctx, cancel := context.WithTimeout(s.closing, s.Config.Timeout)
+	defer cancel()
+	return s.node.AwaitTime(ctx)
 }
 
 func (s *Shard) setIfUnchanged(ctx context.Context, values []Loaded, since, tagsSince uint64, loadedAt int64,
@@ -112,8 +130,8 @@ func (s *Shard) setIfUnchanged(ctx context.Context, values []Loaded, since, tags
 			set(batch[n/2:])
 			continue
 		case tooLarge && old != 0 && !batch[0].isRemoval():
-			_, _, removeErr := s.SetIfUnchanged(ctx, []Loaded{{Key: batch[0].Key, TTL: command.Remove, Old: old}},
-				since, tagsSince, ttl)
+			_, _, removeErr := s.setIfUnchanged(ctx, []Loaded{{Key: batch[0].Key, TTL: command.Remove, Old: old}},
+				since, tagsSince, loadedAt, ttl)
 			opErr = errors.Join(opErr, removeErr)
 		case errors.Is(opErr, errs.ErrFull):
 			retried = withoutGrowth(batch)

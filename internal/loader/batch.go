@@ -1,6 +1,9 @@
 package loader
 
-import "github.com/inelpandzic/imdgo/internal/lease"
+import (
+	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/node"
+)
 
 // A batch holds as many calls of one shard as fit into a lease request.
 type batch struct {
@@ -8,6 +11,8 @@ type batch struct {
 	calls []*call
 	lease leases // nil if the shard is unavailable or has no leader, or the values will be shadows
 	hold  hold   // renews the leases while the calls are loading or storing; nil before that, or without lease
+
+	loadEnd node.Moment // set when the values are stored
 
 	hasShadows  bool // the keys hold entries of another running release, which the values will not replace
 	isFill      bool // the values come from Aside.Fill, which stores them without a lease

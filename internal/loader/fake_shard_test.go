@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/lease"
+	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	entries "github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -29,6 +30,8 @@ type fakeShard struct {
 	log     []change // the version of a change is its index
 	applied uint64   // the replica's version
 	leases  map[string]*leaseState
+
+	lastLoadEnd time.Time // of the last store that was applied
 
 	gapEnd, checkInsEnd int64 // 0 if there is no gap, or if all processes keep checking in
 	validations         map[entryID]entries.Validation
@@ -311,7 +314,7 @@ func (s *fakeShard) CheckTags(ctx context.Context, timeout time.Duration, checks
 }
 
 func (s *fakeShard) SetIfUnchanged(ctx context.Context, values []kv.Loaded, since, tagsSince uint64,
-	_ command.TTL) (skipped, failed int, err error) {
+	loadEnd node.Moment, _ command.TTL) (skipped, failed int, err error) {
 	if len(values) == 0 {
 		return 0, 0, nil
 	}
@@ -329,6 +332,7 @@ func (s *fakeShard) SetIfUnchanged(ctx context.Context, values []kv.Loaded, sinc
 			skipped = len(values)
 			return
 		}
+		s.lastLoadEnd = loadEnd.At
 		for _, v := range values {
 			if s.mayHaveChanged(v.Key, since) || s.firstInvalidation(v.Tags, tagsSince, s.latest()) != 0 {
 				skipped++

@@ -144,8 +144,8 @@ type shard interface {
 	// CheckTags fills in the results of the checks that it can make.
 	CheckTags(ctx context.Context, timeout time.Duration, checks []*kv.TagCheck)
 	// SetIfUnchanged stores the values whose keys have not changed after version since, and whose tags have not been
-	// invalidated after version tagsSince.
-	SetIfUnchanged(ctx context.Context, values []kv.Loaded, since, tagsSince uint64,
+	// invalidated after version tagsSince. Their age counts from loadEnd.
+	SetIfUnchanged(ctx context.Context, values []kv.Loaded, since, tagsSince uint64, loadEnd node.Moment,
 		ttl command.TTL) (skipped, failed int, err error)
 }
 

@@ -34,6 +34,7 @@ const (
 // store stores the loaded values of a batch, releases its leases, and wakes its callers.
 func (f *fetch) store(_ int, b *batch) error {
 	g := f.group
+	b.loadEnd = g.host.Now()
 	absent := make([]bool, len(b.calls))
 	defer g.finish(b.calls, nil)
 	defer b.releaseHold(absent)
@@ -95,7 +96,7 @@ func (f *fetch) store(_ int, b *batch) error {
 		}
 	})
 	panics.ForEach(splitWrites(calls), func(_ int, calls []*call) error {
-		f.write(ctx, b.shard, calls)
+		f.write(ctx, b, calls)
 		return nil
 	})
 	b.releaseHold(absent)
@@ -148,7 +149,7 @@ func splitWrites(calls []*call) (writes [][]*call) {
 }
 
 // write performs one of the writes of splitWrites. The values that the cluster cannot take stay on this node.
-func (f *fetch) write(ctx context.Context, s shard, calls []*call) {
+func (f *fetch) write(ctx context.Context, b *batch, calls []*call) {
 	isRemoval := calls[0].loaded.TTL == command.Remove
 	if !isRemoval {
 		release, ok := f.enterWindow(ctx, sizeOf(calls...)+storeOverhead)
@@ -160,7 +161,7 @@ func (f *fetch) write(ctx context.Context, s shard, calls []*call) {
 		defer release()
 		ctx = context.Background() // canceling would free the window, but not the link
 	}
-	discarded, overwritten, err := f.storeUnchanged(ctx, s, calls)
+	discarded, overwritten, err := f.storeUnchanged(ctx, b, calls)
 	isRefused := err != nil && !errors.Is(err, errs.ErrTooLarge)
 	for i, c := range calls {
 		c.isStored = err == nil && discarded == 0
@@ -220,12 +221,12 @@ func (f *fetch) shouldDeleteOld(c *call) bool {
 //
 // The conditional write can fail spuriously after other keys were removed; see fsm.History.Track. It is
 // therefore retried with the latest version at which the keys are known to be unchanged.
-func (f *fetch) storeUnchanged(ctx context.Context, s shard, calls []*call) (discarded int, overwritten []*call,
+func (f *fetch) storeUnchanged(ctx context.Context, b *batch, calls []*call) (discarded int, overwritten []*call,
 	_ error) {
 	discarded = len(calls)
 	for attempt := range maxStoreAttempts {
 		if attempt > 0 || f.replicated {
-			calls = f.filterUnchanged(ctx, s, calls, &overwritten)
+			calls = f.filterUnchanged(ctx, b.shard, calls, &overwritten)
 			calls = f.withValidTags(ctx, calls)
 		}
 		var values []kv.Loaded
@@ -238,7 +239,8 @@ func (f *fetch) storeUnchanged(ctx context.Context, s shard, calls []*call) (dis
 			}
 		}
 		start := time.Now()
-		conflicts, failed, err := s.SetIfUnchanged(ctx, values, minBaseVersion(calls), tagsVersion, f.ttl)
+		since := minBaseVersion(calls)
+		conflicts, failed, err := b.shard.SetIfUnchanged(ctx, values, since, tagsVersion, b.loadEnd, f.ttl)
 		if err == nil && len(values) > 0 {
 			f.window().observe(time.Since(start))
 		}

@@ -70,6 +70,22 @@ func TestStoreIsRetriedAfterCollisionsWithOtherKeys(t *testing.T) {
 	})
 }
 
+// If the entry looked newer, it would be reloaded later than a minute after a lost invalidation.
+func TestAgeOfDelayedValueCountsFromEndOfLoad(t *testing.T) {
+	runBothKinds(t, func(f *fixture) {
+		f.shard.inject(faults{storeDelay: time.Second, collisions: 2})
+		f.get("k")
+		sleep(time.Second)
+		loadEnd := time.Now()
+		f.wantQuery("k").reply("v")
+		sleep(3 * time.Second)
+		f.wantStored("k", "v")
+		if got := read(f.shard, func() time.Time { return f.shard.lastLoadEnd }); !got.Equal(loadEnd) {
+			f.t.Errorf("the age counts from %v after the end of the load", got.Sub(loadEnd))
+		}
+	})
+}
+
 func TestSlowStoreHoldsUpNeitherCallersNorOtherNodes(t *testing.T) {
 	runBothKinds(t, func(f *fixture) {
 		f.shard.inject(faults{storeDelay: 5 * time.Second})

@@ -81,6 +81,21 @@ func (n *Node) StateHash() (index, hash uint64) { return n.metadata.State.Hash()
 // Time returns the cluster time that local reads use, or false if it is unknown.
 func (n *Node) Time() (int64, bool) { return n.metadata.Clock.Now(), n.metadata.Clock.Known() }
 
+// AwaitTime is like [Node.Time], but waits until the time is known or ctx is done.
+func (n *Node) AwaitTime(ctx context.Context) (int64, bool) {
+	for {
+		becameKnown := n.metadata.Clock.NextKnown()
+		if n.metadata.Clock.Known() {
+			return n.Time()
+		}
+		select {
+		case <-becameKnown:
+		case <-ctx.Done():
+			return 0, false
+		}
+	}
+}
+
 // Find is like [Node.Table], but returns nil if the map does not exist.
 func (n *Node) Find(name string) *fsm.Table { return n.metadata.State.Find(name) }
 

@@ -22,7 +22,7 @@ type Op struct {
 	OldVersion uint64
 	Since      uint64
 	TagsSince  uint64
-	LoadedAt   int64  // for SetManyIfUnchanged: the cluster time at which it was submitted, or 0 if unknown
+	LoadedAt   int64  // for SetManyIfUnchanged: the cluster time at which the load ended, or 0 for now
 	Expiry     int64  // for Renew: the new expiry, in cluster time
 	Integer    uint8  // for Increment: the integer type; see value.Integer
 	Delta      uint64 // for Increment: the amount to add, in two's complement
