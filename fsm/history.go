@@ -69,10 +69,7 @@ func (h *History) isUnchanged(op *command.Op, key []byte) bool {
 		return false
 	}
 	removed, written, e := h.lastChange(op.Map, key)
-	if op.Since > 0 { // 0 means that the load started before the node knew any version
-		removed = max(removed, h.state.removals.firstVersion)
-	}
-	removed = max(removed, h.state.coverage.gapVersion())
+	removed = max(removed, h.state.removals.firstVersion, h.state.coverage.gapVersion())
 	return max(removed, written) <= op.Since && h.state.liveVersion(e) <= op.OldVersion
 }
 

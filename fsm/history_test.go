@@ -83,7 +83,7 @@ func TestLastChange(t *testing.T) {
 }
 
 // One load started in a previous cluster, whose removals are lost. Another started before its node knew any
-// version.
+// version, so it may have too.
 func TestSetManyIfUnchangedRejectsValuesFromPreviousCluster(t *testing.T) {
 	r := newReplica(t)
 	if err := r.Apply(1, entryOf(1, 0, &command.Decisions{FirstVersion: 100})); err != nil {
@@ -91,7 +91,7 @@ func TestSetManyIfUnchangedRejectsValuesFromPreviousCluster(t *testing.T) {
 	}
 	expect(t, "loaded in the previous cluster", r.do(1, setIfUnchanged("k", 0, 99, "found")), command.Applied, 1)
 	expect(t, "loaded at the start of this one", r.do(1, setIfUnchanged("k", 0, 100, "found")), command.Applied, 0)
-	expect(t, "loaded before any version", r.do(1, setIfUnchanged("l", 0, 0, "found")), command.Applied, 0)
+	expect(t, "loaded before any version", r.do(1, setIfUnchanged("l", 0, 0, "found")), command.Applied, 1)
 }
 
 // deleteOthers returns a Delete that hits every slot of removals, but not the key "k".
