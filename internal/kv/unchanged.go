@@ -16,8 +16,7 @@ import (
 )
 
 // UnknownVersion is the version that [Shard.Track] returns for a partition if this node has applied none. It precedes
-// the first version of every cluster, so a write that is conditional on it fails. Version 0 would be valid in any
-// cluster.
+// the first version of every cluster, so a write that is conditional on it fails.
 const UnknownVersion = 1
 
 // Track starts recording changes to key, and returns the version that this node has applied. For an

@@ -70,7 +70,7 @@ type result struct {
 }
 
 // inSameCluster reports whether versions from the start of the call can be compared with current ones.
-func (c *call) inSameCluster() bool { return c.cluster == 0 || c.cluster == c.shard.DataID() }
+func (c *call) inSameCluster() bool { return c.cluster == c.shard.DataID() }
 
 // precedesJoin reports whether the load started before this node knew the shard's DataID. Its value must not be stored:
 // a cluster that forms later has no record of the invalidations that were lost in between.
@@ -100,7 +100,8 @@ func (c *call) isRunning() bool {
 // isCurrent reports whether this node knows of nothing that makes c's value stale.
 func (c *call) isCurrent() bool {
 	outageEnded := c.outage != 0 && c.outage != c.shard.Outage()
-	return !c.superseded && c.inSameCluster() && !outageEnded
+	hasNoClusterYet := c.cluster == 0 && c.state < loading // it gets one when its load starts
+	return !c.superseded && (hasNoClusterYet || c.inSameCluster()) && !outageEnded
 }
 
 // startedAfter reports whether c calls its load function after the given value of Group.sequence.

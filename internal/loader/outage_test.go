@@ -79,15 +79,17 @@ func TestLoadFromOutageIsNeitherSharedNorStoredAfterIt(t *testing.T) {
 }
 
 // The node may go on to join a new cluster, which knows nothing of the invalidations since the start of the load.
-func TestLoadFromBeforeJoinIsNotStored(t *testing.T) {
+func TestLoadFromBeforeJoinIsNeitherSharedNorStoredAfterIt(t *testing.T) {
 	runBothKinds(t, func(f *fixture) {
 		f.shard.inject(faults{joining: true})
-		c := f.get("k")
+		early := f.get("k")
 		f.shard.heal()
+		late := f.get("k")
 		f.wantQuery("k").reply("old")
-		c.want("old")
+		early.want("old")
 		f.wantNotStored("k")
-		f.load("k", "new")
+		f.wantQuery("k").reply("new")
+		late.want("new")
 	})
 }
 

@@ -451,6 +451,40 @@ func TestInvalidationThatTheClusterForgets(t *testing.T) {
 			s.WaitReady()
 			s.wantFresh(loss)
 		}},
+		"a restart of all nodes, with a nested call after the join": {play: func(s *priceService) {
+			s.Kill("n1")
+			s.Kill("n2")
+			time.Sleep(2 * time.Second)
+			s.Start("n1")
+			prices := s.prices("n1")
+			var callers sync.WaitGroup
+			load := func(key string, query func(context.Context, string) (int64, error)) {
+				callers.Go(func() {
+					_, err := prices.GetOrLoad(ctx, key, query)
+					ok(s.t, err)
+				})
+				time.Sleep(200 * time.Millisecond)
+			}
+			respond := make(chan struct{})
+			load("part", func(context.Context, string) (int64, error) {
+				price := s.price.Load()
+				<-respond
+				return price, nil
+			})
+			loss := time.Now()
+			s.price.Add(1)
+			s.Kill("n3")
+			s.Start("n2")
+			s.Start("n3")
+			s.WaitReady()
+			load("page", func(ctx context.Context, _ string) (int64, error) {
+				return prices.GetOrLoad(ctx, "part", s.query)
+			})
+			close(respond)
+			callers.Wait()
+			s.keys = []string{"page"}
+			s.wantFresh(loss)
+		}},
 		"a removed process rejoins, and crashes": {play: func(s *priceService) {
 			_, a, _ := s.roles()
 			s.Isolate(a)
