@@ -221,6 +221,10 @@ func hangRepeatedly(c *Client, name, key string) {
 	do := func(kind call.Kind) {
 		c.Do(node, call.Call{Kind: kind, Map: name, Keys: []string{key}, Delay: time.Hour, Timeout: hungTimeout})
 	}
+	if call.IsPartitioned(name) {
+		probe := metadataProbeFor(mapKey{name, key})
+		c.Do(node, call.Call{Kind: call.Probe, Map: probe.mapName, Keys: []string{probe.key}, Timeout: hungTimeout})
+	}
 	do(call.Gaps)
 	do(call.Probe)
 	do(call.Snapshots)
@@ -233,6 +237,10 @@ func hangRepeatedly(c *Client, name, key string) {
 	time.Sleep(maxGapNotice)
 	do(call.Gaps)
 }
+
+// metadataProbeFor returns the replicated entry that is probed before the loads of a partitioned one. An outage of the
+// metadata group is also one of each partition, although the partition's own probe may pass.
+func metadataProbeFor(e mapKey) mapKey { return mapKey{hungMap, e.mapName + " " + e.key} }
 
 // scan reads the map with MaxStaleness on all nodes, frequently enough to detect a read lease that lasts
 // too long.

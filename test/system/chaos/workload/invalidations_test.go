@@ -1,6 +1,7 @@
 package workload
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -260,6 +261,24 @@ func TestAtMostTwoLoadsPerKey(t *testing.T) {
 			add(call.Gaps, call.Result{Value: c.gaps})
 			expect(t, name+" for "+called, &invalidations{}, runAfter(c.fault), h, c.wantViolation)
 		}
+	}
+}
+
+func TestOutageOfMetadataGroupExcusesThirdLoadInPartition(t *testing.T) {
+	entry := mapKey{call.Partitioned + hungMap, oneKey[0]}
+	for outcome, wantViolation := range map[call.Outcome]string{call.Absent: "3 loads", call.Rejected: ""} {
+		var h history
+		add := func(kind call.Kind, e mapKey, result call.Result) {
+			req := call.Call{Kind: kind, Map: e.mapName, Keys: []string{e.key}}
+			h.add("a", int64(2*len(h)), int64(2*len(h)+1), req, result)
+		}
+		add(call.Probe, metadataProbeFor(entry), call.Result{Outcome: outcome})
+		add(call.Gaps, entry, call.Result{})
+		add(call.Probe, entry, call.Result{Outcome: call.Absent})
+		add(call.Load, entry, call.Result{Queries: []call.Query{{Map: entry.mapName, Keys: oneKey, Earlier: 2}}})
+		add(call.Probe, entry, call.Result{Outcome: call.Absent})
+		add(call.Gaps, entry, call.Result{})
+		expect(t, fmt.Sprint(outcome), &invalidations{}, runAfter(Restart), h, wantViolation)
 	}
 }
 

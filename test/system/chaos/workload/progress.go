@@ -166,7 +166,9 @@ func checkTwoLoads(run *Run, calls []*Event) *Violation {
 			continue
 		}
 		verdict := excusedTwoLoads
-		if stayedCurrent(run, byKey[entryOf(e)]) {
+		hasFailed := func(probe *Event) bool { return !passed(probe) }
+		hadLeader := !slices.ContainsFunc(byKey[metadataProbeFor(entryOf(e))], hasFailed)
+		if hadLeader && stayedCurrent(run, byKey[entryOf(e)]) {
 			verdict = judgedTwoLoads
 			isJudged[entryOf(e)] = true
 		}
