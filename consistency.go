@@ -81,8 +81,8 @@ func (m MaxStaleness) applyMap(s *kv.MapOptions) error { return m.applyRead(&s.R
 // client with the response, and pass it to [After] in the client's next request, on any node. A
 // read with the zero Bookmark does not wait.
 //
-// A bookmark is valid in one cluster. If the cluster has since restarted empty, a read with the
-// bookmark returns [ErrInvalid], and the caller should discard it.
+// A bookmark is valid in one cluster. If that has since restarted empty or been recovered,
+// a read with the bookmark returns [ErrInvalid], and the caller should discard it.
 type Bookmark struct{ at node.Position }
 
 // Bookmark returns a bookmark that covers everything this node has written or read so far. It does
