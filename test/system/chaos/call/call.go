@@ -167,7 +167,7 @@ type Result struct {
 	Healthy    bool      // for Members: all members are healthy, and hold all replicas of every partition
 	Node       Node      // for Inspect
 	Member     Member    // for Probe and Commit
-	Clusters   [2]string // for a map with the prefix Lasting: the node's cluster before and after the call
+	Clusters   [2]string // with a bookmark or the map prefix Lasting: the node's cluster before and after the call
 	Process    int       // number of the process that served the call; starts at 1, and grows with each restart
 	Release    Release   // the release that this process runs
 	Unreadable bool      // for a Read that found nothing: Cache.Readable failed before or after it
@@ -247,7 +247,7 @@ func (c *Caller) Do(req *Call) (res Result) {
 		cancel()
 	}
 	res.Release = c.Release
-	if isLasting(req.Map) {
+	if isLasting(req.Map) || req.After != "" {
 		res.Clusters[0] = ClusterOf(c.cache)
 		defer func() { res.Clusters[1] = ClusterOf(c.cache) }()
 	}

@@ -23,7 +23,10 @@ func (c *Caller) member() Member {
 }
 
 // ClusterOf returns the ID of a node's cluster, or "" if it belongs to none.
-func ClusterOf(cache *imdgo.Cache) string {
-	cluster, _, _ := strings.Cut(cache.Bookmark().String(), "-")
+func ClusterOf(cache *imdgo.Cache) string { return ClusterOfBookmark(cache.Bookmark().String()) }
+
+// ClusterOfBookmark is like [ClusterOf], for the cluster that issued a bookmark.
+func ClusterOfBookmark(bookmark string) string {
+	cluster, _, _ := strings.Cut(bookmark, "-")
 	return strings.TrimLeft(cluster, "0")
 }

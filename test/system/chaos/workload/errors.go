@@ -56,8 +56,9 @@ func mayFail(run *Run, e *Event) bool {
 		return isLookup && call.CachesRows(e.Call.Map) && strings.Contains(e.Result.Error, "SchemaVersion")
 	case e.failedWith(imdgo.ErrAborted):
 		return e.Call.Kind == call.Snapshot
-	case e.failedWith(imdgo.ErrInvalid): // the bookmark is from a cluster that has lost its entries
-		return e.Call.After != "" && e.Call.Map == restartMap && run.Faults.worstEffect(period{0, e.To}) == MajorityLoss
+	case e.failedWith(imdgo.ErrInvalid): // the cluster of the bookmark has restarted empty, or was recovered
+		isOtherCluster := e.Call.After != "" && call.ClusterOfBookmark(e.Call.After) != e.cluster()
+		return isOtherCluster && run.Faults.worstEffect(period{0, e.To}) >= Disruption
 	}
 	return e.Result.Outcome == call.Unknown || e.failedWith(imdgo.ErrTimeout) || e.failedWith(imdgo.ErrNoLeader)
 }

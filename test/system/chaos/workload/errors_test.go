@@ -37,7 +37,6 @@ func TestOnlyDocumentedErrorsAreExcused(t *testing.T) {
 		"a map of another type":          {readRow, imdgo.ErrMapMismatch, false, false},
 		"an aborted snapshot":            {call.Call{Kind: call.Snapshot}, imdgo.ErrAborted, false, true},
 		"an aborted write":               {set, imdgo.ErrAborted, false, false},
-		"a bookmark of a live cluster":   {read(call.Consistency{After: "t"}), imdgo.ErrInvalid, false, false},
 	} {
 		var h history
 		h.add("a", 1, 2, c.req, call.Result{Outcome: call.Rejected, Error: c.err.Error(), Stopped: c.stopped})
@@ -48,14 +47,23 @@ func TestOnlyDocumentedErrorsAreExcused(t *testing.T) {
 	}
 }
 
-func TestBookmarksStayValidUntilAMajorityIsLost(t *testing.T) {
-	req := call.Call{Kind: call.Read, Map: restartMap, Consistency: call.Consistency{After: "t"}}
-	for effect, isExcused := range map[Effect]bool{Disruption: false, MajorityLoss: true} {
+func TestBookmarksStayValidInTheirCluster(t *testing.T) {
+	req := call.Call{Kind: call.Read, Consistency: call.Consistency{After: "0a-7"}}
+	for name, c := range map[string]struct {
+		cluster   string
+		effect    Effect
+		isExcused bool
+	}{
+		"a recovered cluster":             {"b", Disruption, true},
+		"the same cluster":                {"a", MajorityLoss, false},
+		"another cluster without a cause": {"b", Restart, false},
+	} {
 		var h history
 		h.add("a", 1, 2, req, call.Result{Outcome: call.Rejected, Error: imdgo.ErrInvalid.Error()})
-		v := checkErrors(runAfter(effect), h)
-		if (v == nil) != isExcused {
-			t.Errorf("after effect %d: got violation %v, want an excuse: %v", effect, v, isExcused)
+		inCluster(c.cluster, h[0])
+		v := checkErrors(runAfter(c.effect), h)
+		if (v == nil) != c.isExcused {
+			t.Errorf("%s: got violation %v, want an excuse: %v", name, v, c.isExcused)
 		}
 	}
 }
