@@ -32,3 +32,13 @@ func TestStaleValueChecksAreNotVacuous(t *testing.T) {
 		}
 	}
 }
+
+func TestHedgeCheckIsNotVacuous(t *testing.T) {
+	r := simulateOnce(t, newPlan(1, []string{"loads"}))
+	if r.Violation != nil {
+		t.Fatalf("%s\n%s", r.Violation.Text, strings.Join(r.Violation.Calls, "\n"))
+	}
+	if r.Judged[workload.JudgedHedge] == 0 {
+		t.Errorf("no call was %s: %v", workload.JudgedHedge, r.Judged)
+	}
+}

@@ -181,3 +181,18 @@ func TestOneLoadPerCluster(t *testing.T) {
 		expect(t, name, &loads{}, runAfter(c.fault), h, c.wantViolation)
 	}
 }
+
+func TestHungLoadGetsAHedge(t *testing.T) {
+	for name, c := range map[string]struct {
+		took          int64
+		wantViolation string
+	}{
+		"after half of the time": {7, ""},
+		"after three quarters":   {8, "no hedge"},
+	} {
+		var h history
+		load := call.Call{Kind: call.Load, Map: hedgedMap, Keys: oneKey, Timeout: finalTimeout}
+		h.add("b", 1, 1+c.took, load, call.Result{Loaded: true})
+		expect(t, name, &loads{}, &Run{}, h, c.wantViolation)
+	}
+}

@@ -17,14 +17,17 @@ import (
 // its values. Each value is the time at which it was read from the database; see [call.DatabaseVersion].
 //
 // After the last fault of a simulated run, the workload also checks that a missing key causes only one load
-// in the whole cluster, even while many other keys are deleted, and that a full cache still protects the
-// database. That is not checked during faults or on a busy machine, where each node may run its own load.
+// in the whole cluster, even while many other keys are deleted, that a load that hangs gets a hedge, and that a
+// full cache still protects the database. That is not checked during faults or on a busy machine, where each node
+// may run its own load.
 type loads struct{}
 
 const (
 	loadMap = "loads"
 	// onceMap holds onceKey, which all nodes miss at the same time.
 	onceMap, onceKey = "once", "0"
+	// hedgedMap holds one key, whose first load hangs.
+	hedgedMap = "hedged"
 	// maxHealthyLatency is the write latency up to which the cluster is considered healthy enough to
 	// respond to all lease requests in time.
 	maxHealthyLatency = 100 * time.Millisecond
@@ -84,6 +87,7 @@ func (w *loads) Finish(c *Client) {
 	}
 	if c.recorder.run.InProcess {
 		w.missEverywhere(c)
+		missBehindHungLoad(c)
 		if c.IntN(2) == 0 {
 			loadIntoFullCache(c)
 		}
@@ -135,13 +139,29 @@ func deleteOthers(c *Client, name string) {
 	}
 }
 
+// missBehindHungLoad makes a node miss a key whose load hangs on another node.
+func missBehindHungLoad(c *Client) {
+	run := c.recorder.run
+	names := run.Cluster.Names()
+	if len(names) < 2 {
+		return
+	}
+	first := int(run.Seed % uint64(len(names)))
+	req := call.Call{Kind: call.Load, Map: c.maybePartitioned(hedgedMap), Keys: []string{"0"}, Delay: time.Hour,
+		Timeout: hungTimeout}
+	c.Do(names[first], req)
+	req.Delay = maxQueryTime
+	req.Timeout = finalTimeout
+	c.Do(names[(first+1)%len(names)], req)
+}
+
 // Check implements [Workload].
 func (w *loads) Check(run *Run, calls []*Event) *Violation {
 	isOnce := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, onceMap) }
 	isFull := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, call.Evictable) || e.Call.Map == fillerMap }
 	others := slices.DeleteFunc(withoutInspections(calls), func(e *Event) bool { return isOnce(e) || isFull(e) })
 	return cmp.Or(checkNoStaleLoads(others), checkOneLoad(run, only(calls, isOnce)),
-		checkFullCache(only(calls, isFull)))
+		checkHedge(run, calls), checkFullCache(only(calls, isFull)))
 }
 
 // only returns the calls for which keep returns true.
@@ -196,6 +216,24 @@ func wasSettled(run *Run, calls []*Event) bool {
 	before := leaders[0].Result.Node.PartitionOf(onceKey)
 	after := leaders[1].Result.Node.PartitionOf(onceKey)
 	return !call.IsPartitioned(leaders[0].Call.Map) || before == after
+}
+
+// JudgedHedge counts the calls that checkHedge has seen wait for a hedge; see [Run.Judged].
+const JudgedHedge = "judged after waiting for a hedge"
+
+// checkHedge checks that the second call of missBehindHungLoad got a hedge, which it requests at half of its time.
+// Without one, it would load after three quarters.
+func checkHedge(run *Run, calls []*Event) *Violation {
+	calls = only(calls, func(e *Event) bool { return strings.HasSuffix(e.Call.Map, hedgedMap) })
+	for _, e := range calls {
+		switch took := e.To - e.From; {
+		case took >= finalTimeout*3/4:
+			return violation("GetOrLoad got no hedge for a load that hangs on another node", calls...)
+		case took >= finalTimeout/2:
+			run.count(JudgedHedge)
+		}
+	}
+	return nil
 }
 
 // checkNoStaleLoads checks that no call returns a value from before a change of its entry.
