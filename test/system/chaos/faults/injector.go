@@ -242,6 +242,7 @@ func (in *Injector) shutDown(node string, end func(node string) error, duringFau
 	start := time.Now()
 	err := end(node)
 	if err == nil {
+		in.run.Faults.Closed(node, start)
 		return false
 	}
 	if mayTimeOut(err, time.Since(start), duringFault) {

@@ -267,10 +267,12 @@ func (s *service) stopAll(nodes []*node) {
 	mayTimeOut := s.hasCommits && !s.isSettled(running)
 	var stopped []*node
 	var closing sync.WaitGroup
-	for _, n := range nodes {
+	since := time.Now()
+	isClosed := make([]bool, len(nodes))
+	for i, n := range nodes {
 		if cache := n.takeCache(); cache != nil {
 			stopped = append(stopped, n)
-			closing.Go(func() { n.close(cache, mayTimeOut) })
+			closing.Go(func() { isClosed[i] = n.close(cache, mayTimeOut) })
 		}
 	}
 	if len(stopped) == 0 {
@@ -279,12 +281,18 @@ func (s *service) stopAll(nodes []*node) {
 	openSpan(&s.voterDrops, s.start)
 	closing.Wait()
 	closeSpan(s.voterDrops, s.start)
+	for i, n := range nodes {
+		if isClosed[i] {
+			s.faults.Closed(n.name, since)
+		}
+	}
 	if s.addrsChange {
 		s.unlist(stopped)
 	}
 }
 
-func (n *node) close(cache *imdgo.Cache, mayTimeOut bool) {
+// close closes a node's cache, and reports whether that succeeded.
+func (n *node) close(cache *imdgo.Cache, mayTimeOut bool) bool {
 	last := n.viewOf(cache)
 	err := cache.Close()
 	if err != nil && (!mayTimeOut || !errors.Is(err, context.DeadlineExceeded)) {
@@ -293,6 +301,7 @@ func (n *node) close(cache *imdgo.Cache, mayTimeOut bool) {
 	if !n.keepsState() {
 		n.recordExit(last)
 	}
+	return err == nil
 }
 
 func (w *world) nodes() (all []*node) {

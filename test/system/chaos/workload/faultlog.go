@@ -11,6 +11,7 @@ import (
 type FaultLog struct {
 	start  time.Time
 	cuts   []cut
+	closes []closing
 	faults []fault
 	jumps  []jump
 }
@@ -50,6 +51,12 @@ type cut struct {
 	a, b string
 }
 
+// closing is the period of a successful Close or Leave.
+type closing struct {
+	period
+	node string
+}
+
 // NewFaultLog returns an empty log for a run with the given start time.
 func NewFaultLog(start time.Time) *FaultLog { return &FaultLog{start: start} }
 
@@ -70,6 +77,11 @@ func (l *FaultLog) Heal() {
 func (l *FaultLog) Reset(a, b string) {
 	now := time.Since(l.start)
 	l.cuts = append(l.cuts, cut{period{now, now}, a, b})
+}
+
+// Closed records that a node's Close or Leave, which started at the given time, has succeeded.
+func (l *FaultLog) Closed(node string, from time.Time) {
+	l.closes = append(l.closes, closing{period{from.Sub(l.start), time.Since(l.start)}, node})
 }
 
 // Fault records that a fault of any kind was active from the given time until now.
@@ -102,6 +114,11 @@ func (l *FaultLog) wasCut(a, b string, p period) bool {
 		isLink := (c.a == a && c.b == b) || (c.a == b && c.b == a)
 		return isLink && c.overlaps(p)
 	})
+}
+
+// wasClosing reports whether a node was shutting down gracefully during p.
+func (l *FaultLog) wasClosing(node string, p period) bool {
+	return slices.ContainsFunc(l.closes, func(c closing) bool { return c.node == node && c.overlaps(p) })
 }
 
 // worstEffect returns the worst effect of the faults during p.

@@ -178,3 +178,42 @@ func TestOldValuesLastAMinute(t *testing.T) {
 		h.expect(t, name, c.wantViolation)
 	}
 }
+
+// Node a invalidates the row of a page until 10.5 s. Node b still loads the old page after three minutes.
+func TestCloseExcusesOnlyUndrainedRequests(t *testing.T) {
+	const stale = "more than a minute"
+	const ms = time.Millisecond
+	during := period{10_400 * ms, 10_600 * ms}
+	for name, c := range map[string]struct {
+		closes        []closing
+		page          *call.Result // of the page's invalidation, if that was called
+		wantViolation string
+	}{
+		"closed between the invalidations": {[]closing{{during, "a"}}, nil, ""},
+		"the second is rejected":           {[]closing{{during, "a"}}, &call.Result{Outcome: call.Rejected}, ""},
+		"the second succeeds":              {[]closing{{during, "a"}}, &call.Result{}, stale},
+		"killed between them":              {nil, nil, stale},
+		"closed earlier":                   {[]closing{{period{9_000 * ms, 9_900 * ms}, "a"}}, nil, stale},
+		"closed later":                     {[]closing{{period{10_501 * ms, 10_600 * ms}, "a"}}, nil, stale},
+		"another node is closed":           {[]closing{{during, "b"}}, nil, stale},
+	} {
+		h := newChangeHistory(call.Lasting + call.Pages)
+		h.run.Faults.closes = c.closes
+		h.call("a", 10_001, 10_500, call.Call{Kind: call.Invalidate, Map: call.Lasting + call.Rows, Keys: oneKey,
+			Value: 5})
+		if c.page != nil {
+			h.call("a", 10_501, 10_502, call.Call{Kind: call.Invalidate, Value: 5}).Result.Outcome = c.page.Outcome
+		}
+		h.call("b", 190_000, 190_000, call.Call{Kind: call.Load})
+		h.expect(t, name, c.wantViolation)
+	}
+}
+
+func TestCloseDuringACommitExcusesItsRow(t *testing.T) {
+	h := newChangeHistory(call.Lasting + call.Rows)
+	h.call("b", 70_000, 70_000, call.Call{Kind: call.Load})
+	h.run.Faults.closes = []closing{{period{10 * time.Second, 11 * time.Second}, "a"}}
+	h.expect(t, "during the commit", "")
+	h.run.Faults.closes[0].from += time.Millisecond
+	h.expect(t, "afterwards", "more than a minute")
+}

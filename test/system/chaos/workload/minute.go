@@ -25,6 +25,7 @@ const (
 	JudgedLate       = "judged a minute after an invalidation"
 	JudgedLost       = "judged a minute after a commit without an invalidation"
 	excusedNonMember = "excused by a writer that was not a member"
+	excusedUndrained = "excused by a writer that was closed before it could invalidate"
 	excusedRefresh   = "excused by a slow reload with RefreshAfter"
 )
 
@@ -70,6 +71,8 @@ func checkMinute(run *Run, calls []*Event, p *probes) *Violation {
 		switch {
 		case e.From-limit < covered:
 			run.count(excusedNonMember)
+		case wasUndrained(run, commit, invalidation):
+			run.count(excusedUndrained)
 		case strings.HasSuffix(e.Call.Map, call.RefreshedRows) && e.To-e.From >= e.Call.Timeout/2:
 			run.count(excusedRefresh)
 		case value < commit.Call.Value:
@@ -84,6 +87,20 @@ func checkMinute(run *Run, calls []*Event, p *probes) *Violation {
 		}
 	}
 	return nil
+}
+
+// wasUndrained reports whether the node of a commit was closed before its entry could be invalidated. Unlike a crash,
+// that leaves no gap, so services must drain their requests first. last is the last invalidation after the commit, or
+// nil; for a page, it may be that of its row.
+func wasUndrained(run *Run, commit, last *Event) bool {
+	request := period{commit.From, commit.To}
+	if last != nil {
+		if last.Result.Outcome == call.Done && last.Call.Map == commit.Call.Map {
+			return false
+		}
+		request.to = last.To
+	}
+	return run.Faults.wasClosing(commit.Node, request)
 }
 
 // slowestQuery returns the duration of the longest query that may have been running at a commit. A query starts before
