@@ -34,8 +34,9 @@ func Summary(r *Report) string {
 	const busy = "set/leader/512"
 	redisRate := of(busy, "redis", PerSecond) + "; pipelined: " + of(busy, "redis-pipelined", PerSecond)
 	header := []string{"Three nodes", "imdgo", "etcd", "NATS KV", "Redis", "Redis, `WAIT 1`"}
+	rates := row("Writes per second on the leader, 512 callers", busy, PerSecond)
 	cluster := table{header: header, rows: [][]string{
-		append(row("Writes per second, 512 callers", busy, PerSecond), redisRate, of(busy, "redis-wait", PerSecond)),
+		append(rates, redisRate, of(busy, "redis-wait", PerSecond)),
 		write("A lone write on the leader", "set/leader/1"),
 		write("A lone write on a follower", "set/follower/1"),
 		failover("Failover after `kill -9` of the leader", "failover/idle"),
