@@ -34,7 +34,9 @@ func TestStaleValueChecksAreNotVacuous(t *testing.T) {
 }
 
 func TestHedgeCheckIsNotVacuous(t *testing.T) {
-	r := simulateOnce(t, newPlan(1, []string{"loads"}))
+	p := newPlan(1, []string{"loads"})
+	p.FaultFilter = "no fault" // an unsettled cluster may grant no lease, so that nobody waits
+	r := simulateOnce(t, p)
 	if r.Violation != nil {
 		t.Fatalf("%s\n%s", r.Violation.Text, strings.Join(r.Violation.Calls, "\n"))
 	}
