@@ -78,7 +78,7 @@ func TestLoadFromOutageIsNeitherSharedNorStoredAfterIt(t *testing.T) {
 	})
 }
 
-// The node may go on to join a new cluster, which has no record of the invalidations since the start of the load.
+// The node may then join a new cluster, which never received the invalidations made during the load.
 func TestLoadFromBeforeJoinIsNeitherSharedNorStoredAfterIt(t *testing.T) {
 	runBothKinds(t, func(f *fixture) {
 		f.shard.inject(faults{joining: true})

@@ -35,7 +35,7 @@ func TestStaleValueChecksAreNotVacuous(t *testing.T) {
 
 func TestHedgeCheckIsNotVacuous(t *testing.T) {
 	p := newPlan(1, []string{"loads"})
-	p.FaultFilter = "no fault" // an unsettled cluster may grant no lease, so that nobody waits
+	p.FaultFilter = "no fault" // after a fault, the first load may get no lease, and the second would not wait
 	r := simulateOnce(t, p)
 	if r.Violation != nil {
 		t.Fatalf("%s\n%s", r.Violation.Text, strings.Join(r.Violation.Calls, "\n"))

@@ -187,8 +187,8 @@ func TestHungLoadGetsAHedge(t *testing.T) {
 		took          int64
 		wantViolation string
 	}{
-		"after half of the time": {7, ""},
-		"after three quarters":   {8, "no hedge"},
+		"before three quarters of the timeout": {7, ""},
+		"after three quarters":                 {8, "no hedge"},
 	} {
 		var h history
 		load := call.Call{Kind: call.Load, Map: hedgedMap, Keys: oneKey, Timeout: finalTimeout}
