@@ -366,10 +366,11 @@ func TestRolloutFasterThanDNS(t *testing.T) {
 	})
 }
 
+// Four voters remain, so only a listed node may replace the fifth.
 func TestUnlistedNodeWaitsForDNSOnlyWhileItIsNeeded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := newDeployment(t, 3, imdgo.WithDeadMemberTimeout(time.Hour))
+		d := newDeployment(t, 5, imdgo.WithDeadMemberTimeout(time.Hour))
 		start := time.Now()
 		job := d.Start(pod(9))
 		ok(t, job.Cache.WaitReady(within(t, 3*time.Second)))

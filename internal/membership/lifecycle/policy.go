@@ -49,8 +49,9 @@ func NewPolicy(s SeedConfig) Policy {
 	p := Policy{Dynamic: s.Dynamic, standalone: s.Len == 0}
 	if s.Dynamic {
 		p.BootstrapQuorum = max(s.Quorum, 1)
-		p.Voters = quorum.VoterPolicy{EnoughSeeds: p.BootstrapQuorum, MinVoters: p.BootstrapQuorum,
-			Seeds: 2*s.Quorum - 1}
+		nodes := 2*p.BootstrapQuorum - 1 // the most of which the quorum is a majority
+		minVoters := max(nodes, quorum.MinFaultTolerant)
+		p.Voters = quorum.VoterPolicy{EnoughSeeds: minVoters, MinVoters: minVoters, Seeds: nodes}
 		p.witnesses = p.BootstrapQuorum - 1
 	} else {
 		p.BootstrapQuorum = max(s.Quorum, quorum.BootstrapQuorum(s.Len, s.MaxVoters))

@@ -163,7 +163,7 @@ func (w *world) promote(l, n *node) (votersFull bool) {
 	if !w.replicate(l) || slices.Contains(l.log.voters, n.ID) {
 		return false
 	}
-	mayVote := l.policy.AnyMayVote || n.machine.Status().IsSeed
+	mayVote := l.policy.AnyMayVote || n.machine.Status().IsSeed || len(l.log.voters) < l.policy.Voters.MinVoters
 	returns := slices.Contains(names(l.log.voters), n.ID.Name())
 	if !returns && (!mayVote || len(l.log.voters) >= l.policy.Voters.MaxVoters) {
 		return true

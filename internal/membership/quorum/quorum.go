@@ -7,13 +7,13 @@ package quorum
 // Majority returns the smallest number that is more than half of n.
 func Majority(n int) int { return n/2 + 1 }
 
-// minVotingSeeds is the smallest seed list with which only seeds may vote. With fewer seeds, other nodes must
-// vote too, or the cluster could not survive the death of one seed.
-const minVotingSeeds = 3
+// MinFaultTolerant is the smallest number of voters that survives the death of one. With fewer seeds, other nodes
+// must vote too.
+const MinFaultTolerant = 3
 
 // IsShort reports whether a seed list of the given length is too short to determine the voters. The seeds
 // then only serve to find the cluster.
-func IsShort(seeds int) bool { return seeds < minVotingSeeds }
+func IsShort(seeds int) bool { return seeds < MinFaultTolerant }
 
 // BootstrapQuorum returns how many seeds must agree to bootstrap a cluster.
 //

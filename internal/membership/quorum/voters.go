@@ -27,7 +27,7 @@ type VoterPolicy struct {
 	// EnoughSeeds is the number of seeds that must be voters before any voter is demoted for not being a
 	// seed.
 	EnoughSeeds int
-	// MinVoters is the number of voters below which non-seeds are promoted too. It matters with DNS: a new pod
+	// MinVoters is the number of live voters below which non-seeds are promoted too. It matters with DNS: a new pod
 	// can start before its address is published, and its predecessors may all be gone by then.
 	MinVoters int
 	// Seeds is the number of nodes that the seeds can resolve to. The bootstrap quorum is safe only if the
@@ -114,8 +114,8 @@ func (p VoterPolicy) replaceDeadVoter(members []Member) Change {
 
 // demotableVoter returns a dead voter that can be demoted because its successor is already a voter. That is the
 // case if there are more than MaxVoters voters. It is also the case if the number of voters is even and the
-// other voters include at least p.Seeds seeds. The latter happens in a rolling update of three pods: four
-// voters, one of them dead, tolerate no further failure, whereas the three live ones alone tolerate one.
+// others suffice: they include p.Seeds seeds, or p.MinVoters are alive. That happens in a rolling update of three
+// pods: four voters, one of them dead, tolerate no further failure, whereas the three live ones alone tolerate one.
 func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
 	voters := countVoters(members)
 	seeds := 0
@@ -132,7 +132,10 @@ func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
 	if dead.MayVote {
 		seeds--
 	}
-	return dead, ok && (voters > p.MaxVoters || (voters%2 == 0 && seeds >= max(p.Seeds, minVotingSeeds)))
+	enoughSeeds := seeds >= max(p.Seeds, MinFaultTolerant)
+	enoughAlive := p.MinVoters > 0 && countLiveVoters(members) >= p.MinVoters
+	isReplaced := voters%2 == 0 && (enoughSeeds || enoughAlive)
+	return dead, ok && (voters > p.MaxVoters || isReplaced)
 }
 
 // Replaces reports whether the member id is involved in an unfinished replacement of a dead voter. A
@@ -152,6 +155,15 @@ func (p VoterPolicy) Replaces(members []Member, id transport.NodeID) bool {
 func countVoters(members []Member) (n int) {
 	for _, m := range members {
 		if m.IsVoter {
+			n++
+		}
+	}
+	return n
+}
+
+func countLiveVoters(members []Member) (n int) {
+	for _, m := range members {
+		if m.IsVoter && !m.Dead {
 			n++
 		}
 	}
@@ -192,7 +204,7 @@ func (p VoterPolicy) Candidate(members []Member) (best Member, ok bool) {
 			nonSeeds = append(nonSeeds, m)
 		}
 	}
-	if len(candidates) == 0 && countVoters(members) < min(p.MinVoters, p.MaxVoters) {
+	if len(candidates) == 0 && countLiveVoters(members) < min(p.MinVoters, p.MaxVoters) {
 		candidates = nonSeeds
 	}
 	if len(candidates) == 0 {

@@ -104,6 +104,24 @@ func TestNewPodsVoteBeforeTheirAddressesAreKnown(t *testing.T) {
 	}
 }
 
+func TestUnlistedMembersKeepThreeVotersAlive(t *testing.T) {
+	policy := VoterPolicy{MaxVoters: 5, EnoughSeeds: 3, MinVoters: 3, Seeds: 3}
+	for members, want := range map[string]string{
+		"aV xU yU zU":         "+x +y",
+		"aV bV cV xU":         "",
+		"aVD bV cV xU yU":     "+x -a",
+		"aVD bV cV d xU":      "+d -a",
+		"aVD bV cV dV eV xU":  "",
+		"aV bV c xVU":         "+c -x",
+		"aVD xVU yVU zU":      "+z -a",
+		"aVD bVD cV dV eV xU": "",
+	} {
+		if got := strings.Join(settle(t, policy, parseMembers(members)), " "); got != want {
+			t.Errorf("%s: the changes are %q, want %q", members, got, want)
+		}
+	}
+}
+
 // A voter in another zone would be better, but the new pod is not a seed.
 func TestNewPodsDoNotReplaceSeeds(t *testing.T) {
 	members := []Member{
