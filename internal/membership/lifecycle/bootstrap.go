@@ -55,7 +55,11 @@ func (m *Machine) stepDiscovering(e Event) {
 		s := m.survey(&e)
 		m.emit(Searching{Text: m.describeSearch(s)})
 		if r, ok := s.find(s.followsOtherLeader); ok {
-			m.join(r)
+			// If this node's predecessor led a pair, there will be no next leader, and a join would only time out.
+			ledPair := r.Leader.Name() == m.cfg.Self.Name() && len(r.Voters) == 2
+			if !ledPair {
+				m.join(r)
+			}
 			return
 		}
 		// A promised vote may be all that keeps the cluster's writes alive, even if the bootstrapper is gone.

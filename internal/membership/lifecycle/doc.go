@@ -62,7 +62,8 @@
 // # Loss of the quorum
 //
 // A voter is lost once another incarnation responds at its address. A silent voter is not, unless
-// [Config.DeadTimeout] expires and the [Policy] allows it. While the voters that are not lost are a majority,
+// [Config.DeadTimeout] expires and the [Policy] allows it. With DNS and no data directory, one that refuses
+// connections is lost at once, if that costs no acknowledged write. While the voters that are not lost are a majority,
 // everyone waits for Raft to elect a leader. Otherwise Raft never will, and the survivors choose:
 //
 //   - If exactly half of the voters are lost and the others respond, every majority that acknowledged a write
@@ -75,7 +76,7 @@
 // of them can win an election. That takes a crash during a change of configuration.
 //
 // A survivor serves its stale entries until it abandons the cluster. Nodes that restart while it still reports a
-// leader first join the dead cluster, and time out after 5 s.
+// leader may first join the dead cluster, and time out after 5 s.
 //
 // # Rounds
 //

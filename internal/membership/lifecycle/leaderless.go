@@ -33,11 +33,13 @@ func (m *Machine) stepLeaderless(e Event) {
 		if e.at(m.nextPromise.to.Name()).Outcome == Restarting && m.since(m.consentedAt) < recoveryTimeout {
 			m.emit(SuspendVoting{For: consentTTL}) // the recovering node is still writing its data to disk
 		}
+		s := m.survey(&e)
+		m.exited = s.exitedVoters(m.exited)
+		s.exited = m.exited
 		if m.since(m.leaderlessSince) < electionGracePeriod {
 			return
 		}
 		m.emit(ReportQuorum{})
-		s := m.survey(&e)
 		switch {
 		case m.wasReplaced(s):
 			m.restart(ErrReplaced)
@@ -63,7 +65,7 @@ func (m *Machine) judgeQuorum(s *survey) {
 			m.contacts.add(m.now, id.Name())
 		}
 	}
-	s.presumedLost = s.deadVoters(keepingData)
+	s.presumedLost = slices.Concat(s.exited, s.deadVoters(keepingData))
 	deadlocked := s.isDeadlocked(voters)
 	if !deadlocked && safeDecision(s.countVoters(m.cluster, voters)) != quorum.Recover {
 		s.presumedLost = s.deadVoters(droppingData)
@@ -113,7 +115,7 @@ func (m *Machine) awaitSilent(s *survey, voters []transport.NodeID, quorumLost b
 	previous := m.silences
 	m.silences = nil
 	for _, addr := range addrs {
-		if !s.isSilent(addr) {
+		if !s.isSilent(addr) || m.hasLeft(s, addr) {
 			continue
 		}
 		current := silence{addr: addr, since: m.now}
@@ -132,6 +134,16 @@ func (m *Machine) awaitSilent(s *survey, voters []transport.NodeID, quorumLost b
 		wait = wait || m.since(current.since) <= recoveryTimeout
 	}
 	return wait && len(s.peers(s.followsOtherLeader)) < quorum.Majority(len(addrs))
+}
+
+// hasLeft reports whether a seed address is only a remnant of a pod that has left the cluster. DNS caches list it
+// for a while, and the seeds then keep it for another minute.
+func (m *Machine) hasLeft(s *survey, addr string) bool {
+	if !m.cfg.Dynamic || m.cfg.Durable || slices.Contains(m.memberTargets(), addr) {
+		return false
+	}
+	_, isListed := s.Listing[addr]
+	return !isListed || slices.Contains(m.formerMembers, addr)
 }
 
 // memberTargets returns the addresses of the cluster's nodes. The configuration may be too old to list all of them,

@@ -74,7 +74,10 @@ type Machine struct {
 	search      search    // while Discovering or Promised
 	role        role      // while Joining, CatchingUp or Active
 	silences    []silence // while Leaderless or Recovering
-	removed     []string  // see [Machine.observe]
+
+	exited        []transport.NodeID // while Leaderless or Recovering; see [survey.exitedVoters]
+	removed       []string           // the members that an uncommitted change has removed
+	formerMembers []string           // the seeds that were members
 
 	// Valid during a step.
 	now     time.Time
@@ -140,12 +143,16 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 	return actions
 }
 
-// observe records o, and tracks the members that an uncommitted change has removed, because they may hold the newest
-// log. That is only needed if any member may vote, because the seeds are polled anyway.
+// observe records o, and tracks the removed members: until its removal is committed, each may hold the newest log.
+// That is not needed if only static seeds vote, because they are polled anyway.
 func (m *Machine) observe(o Observed) {
-	if m.cfg.AnyMayVote && (!slices.Equal(o.Members, m.local.Members) || !slices.Equal(o.Voters, m.local.Voters)) {
+	hasChanged := !slices.Equal(o.Members, m.local.Members) || !slices.Equal(o.Voters, m.local.Voters)
+	if hasChanged && (m.cfg.AnyMayVote || m.cfg.Dynamic) {
 		isKept := func(id transport.NodeID) bool { return slices.Contains(o.Members, id) }
 		m.removed = names(slices.DeleteFunc(slices.Clone(m.local.Members), isKept))
+		m.formerMembers = slices.DeleteFunc(slices.Clone(o.SeedAddrs), func(addr string) bool {
+			return !slices.Contains(m.removed, addr) && !slices.Contains(m.formerMembers, addr)
+		})
 	}
 	if o.LastLog.Index > 0 && o.PendingChange == 0 {
 		m.removed = nil
@@ -184,6 +191,7 @@ func (m *Machine) become(to State, reason string) {
 	if m.state == Resuming || m.state == CatchingUp || m.state == Active {
 		m.leaderlessSince = m.now
 		m.silences = nil
+		m.exited = nil
 	}
 	m.emit(Transition{From: m.state, To: to, Reason: reason})
 	m.state = to

@@ -19,6 +19,7 @@ type world struct {
 	now      time.Time
 	nodes    []node
 	cuts     []cut
+	rejects  []cut    // the cuts that refuse connections instead of dropping them
 	routes   []string // "ab" if the address a leads to the node b
 	dns      []string // the addresses that dynamic seeds resolve to
 	clusters int      // the number of clusters so far
@@ -35,6 +36,10 @@ func (c cut) blocks(from, to string) bool {
 }
 
 func (w *world) partition(a, b string) { w.cuts = with(with(w.cuts, cut{a, b}), cut{b, a}) }
+
+func (w *world) reject(a, b string) { w.rejects = with(with(w.rejects, cut{a, b}), cut{b, a}) }
+
+func (w *world) heal() { w.cuts, w.rejects = nil, nil }
 
 // A note reports an event that is not an [Action].
 type note string
@@ -115,10 +120,11 @@ func (w *world) dial(n *node, addr string) (*node, Outcome) {
 			break
 		}
 	}
+	blocks := func(c cut) bool { return addr != n.ID.Name() && c.blocks(n.ID.Name(), addr) }
 	switch to := w.node(addr); {
-	case addr != n.ID.Name() && slices.ContainsFunc(w.cuts, func(c cut) bool { return c.blocks(n.ID.Name(), addr) }):
+	case slices.ContainsFunc(w.cuts, blocks):
 		return nil, Silent
-	case to == nil || !to.running:
+	case to == nil || !to.running || slices.ContainsFunc(w.rejects, blocks):
 		return nil, Refused
 	case to.has(restarting):
 		return nil, Restarting

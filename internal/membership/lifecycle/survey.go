@@ -18,7 +18,8 @@ type survey struct {
 	cluster transport.ClusterID // this node's, or 0
 	local   Observed
 
-	presumedLost []transport.NodeID // see [survey.deadVoters]
+	exited       []transport.NodeID // see [survey.exitedVoters]
+	presumedLost []transport.NodeID // see [Machine.judgeQuorum]
 }
 
 // peers returns the other nodes that responded and match, each once.
@@ -92,7 +93,7 @@ func (s *survey) countVoters(cluster transport.ClusterID, voters []transport.Nod
 // address proves nothing, because the voter may have moved.
 func (s *survey) isLost(cluster transport.ClusterID, voter transport.NodeID) bool {
 	switch r := s.at(voter.Name()); {
-	case slices.Contains(s.presumedLost, voter): // DeadTimeout expired
+	case slices.Contains(s.presumedLost, voter): // it exited, or DeadTimeout expired
 		return true
 	case voter.Name() == s.cfg.Self.Name(): // this node, or its predecessor
 		return voter != s.cfg.Self
@@ -115,7 +116,7 @@ func (s *survey) isLost(cluster transport.ClusterID, voter transport.NodeID) boo
 // process that has exited may return, or may have moved.
 func (s *survey) isSilent(addr string) bool {
 	o := s.at(addr).Outcome
-	hasExited := o == Refused || o == Taken
+	hasExited := o == Refused || o == Taken || slices.Contains(names(s.exited), addr)
 	mayHoldLog := s.cfg.Durable || !hasExited
 	return addr != s.cfg.Self.Name() && o != Responded && mayHoldLog
 }
@@ -221,6 +222,25 @@ func (s *survey) hasYoungerCluster() bool {
 			!slices.Contains(s.local.Replaced, r.Cluster)
 		return isYounger && hasHadLeader(r.LastLog) && s.isViable(r)
 	})
+}
+
+// exitedVoters returns the voters that have refused a connection, and have not responded since. previous is the result
+// for the last poll: the address of a pod that crashes falls silent once the pod is deleted.
+//
+// Without a data directory, such a voter is gone. A static seed is expected to restart, but DNS can list a pod that
+// never will, while its replacement waits for the cluster. A firewall can refuse connections too, so these voters count
+// as lost only if the others hold every acknowledged write.
+func (s *survey) exitedVoters(previous []transport.NodeID) (exited []transport.NodeID) {
+	if !s.cfg.Dynamic || s.cfg.Durable {
+		return nil
+	}
+	for _, id := range s.newestVoters() {
+		outcome := s.at(id.Name()).Outcome
+		if outcome == Refused || (outcome == Silent && slices.Contains(previous, id)) {
+			exited = append(exited, id)
+		}
+	}
+	return exited
 }
 
 const keepingData, droppingData = true, false // the values of lossless

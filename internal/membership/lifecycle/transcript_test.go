@@ -114,8 +114,11 @@ func (s *script) do(verb string, args []string) []string {
 		s.cuts = with(s.cuts, cut{args[0], args[1]})
 	case "partition":
 		s.partition(args[0], args[1])
+	case "reject":
+		s.reject(args[0], args[1])
 	case "heal":
-		s.cuts, s.routes = nil, nil
+		s.heal()
+		s.routes = nil
 	case "cluster":
 		for _, name := range names {
 			s.doNode("start", name, args[1:])
