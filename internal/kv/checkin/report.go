@@ -14,6 +14,9 @@ import (
 // outage, all are overdue until their processes have had a tick.
 const stallTicks = 3
 
+// changeWindow is the time within which the members report one change of the cluster, each with a gap of its own.
+const changeWindow = 10 * time.Second
+
 // A Reporter logs why GetOrLoad reloads, and what to do about it.
 type Reporter struct {
 	Node Node
@@ -21,6 +24,7 @@ type Reporter struct {
 
 	gaps       atomic.Uint64
 	gapVersion uint64                  // the version of the last gap that was seen
+	lastLogged time.Time               // when a gap was last logged
 	overdue    map[command.Process]int // the number of consecutive ticks
 }
 
@@ -36,10 +40,10 @@ var explanations = map[command.Loss]struct{ cause, remedy string }{
 		"open each map with the same key type and kind on all members; see the event invalidations_dropped"},
 }
 
-// Gaps returns the number of gaps that the reporter has logged. It may be called concurrently with Report.
+// Gaps returns the number of gaps that the reporter has seen. It may be called concurrently with Report.
 func (r *Reporter) Gaps() uint64 { return r.gaps.Load() }
 
-// Report logs each new gap and each check-in that has stalled, once. It must be called about once a second.
+// Report logs each cause of new gaps, and each check-in that has stalled, once. Call it about once a second.
 func (r *Reporter) Report() {
 	now, known := r.Node.Time()
 	if !known || r.Node.Outage() != 0 { // the fault may be this node's own, and other events describe it
@@ -52,6 +56,7 @@ func (r *Reporter) Report() {
 }
 
 func (r *Reporter) reportGaps(gaps []fsm.Gap, now int64) {
+	var change *fsm.Gap
 	for _, g := range gaps {
 		isRecent := now-g.End < int64(fsm.StalenessBound)
 		if g.Version <= r.gapVersion || !isRecent {
@@ -59,10 +64,22 @@ func (r *Reporter) reportGaps(gaps []fsm.Gap, now int64) {
 		}
 		r.gapVersion = g.Version
 		r.gaps.Add(1)
-		e := explanations[g.Loss]
-		r.Log.Warn("invalidations may have been lost, so GetOrLoad reloads each older entry once",
-			"event", "invalidation_gap", "member", g.Process.Member, "cause", e.cause, "remedy", e.remedy)
+		if g.Loss == command.ClusterChanged {
+			change = &g
+		} else {
+			r.logGap(g)
+		}
 	}
+	if change != nil && time.Since(r.lastLogged) > changeWindow { // it adds nothing to the crash that caused it
+		r.logGap(*change)
+	}
+}
+
+func (r *Reporter) logGap(g fsm.Gap) {
+	r.lastLogged = time.Now()
+	e := explanations[g.Loss]
+	r.Log.Warn("invalidations may have been lost, so GetOrLoad reloads each older entry once",
+		"event", "invalidation_gap", "member", g.Process.Member, "cause", e.cause, "remedy", e.remedy)
 }
 
 func (r *Reporter) reportStalls(checkIns []fsm.CheckIn, now int64) {
