@@ -24,6 +24,11 @@ import (
 const (
 	// maxRedirects is the maximum number of nodes that one join attempt tries.
 	maxRedirects = 3
+	// minRejections is the number of rejected joins before a node reports the reason. One probe of its address can
+	// time out on a busy machine.
+	minRejections = 3
+	// searchWarningInterval is the time between the warnings of a node that finds no cluster.
+	searchWarningInterval = 5 * time.Minute
 	// maxVoterLag is the maximum replication lag of a node that is promoted: half the election timeout.
 	maxVoterLag = 500 * time.Millisecond
 )
@@ -49,11 +54,25 @@ func (d *driver) bootstrap(c lifecycle.Configuration) error {
 	members := slices.Concat(c.Voters, c.NonVoters)
 	d.cfg.Log.Info("bootstrapped cluster", "event", "cluster_bootstrapped", "cluster", d.metadata.Cluster().String(),
 		"members", strings.Join(transport.NodeIDStrings(members), " "))
-	if len(members) == 1 && d.cfg.HasSeeds {
+	if len(members) == 1 && d.cfg.HasSeeds && !d.policy.Dynamic { // with DNS, WithBootstrapQuorum(1) requests that
 		d.cfg.Log.Warn("bootstrapped a single-node cluster although seeds are configured: check WithMembers",
 			"event", "bootstrapped_alone", "seeds", d.cfg.Members)
 	}
 	return nil
+}
+
+// reportSearch records why this node is in no cluster, and warns if that lasts.
+func (d *driver) reportSearch(a lifecycle.Searching) {
+	d.searchStatus.Store(&a.Text)
+	if !a.Overdue || time.Since(d.warnedSearch) < searchWarningInterval {
+		return
+	}
+	d.warnedSearch = time.Now()
+	attrs := []any{"event", "cluster_not_found"}
+	if err := d.cfg.Seeds.Unresolved(); err != nil {
+		attrs = append(attrs, "error", err)
+	}
+	d.cfg.Log.Warn("found no cluster yet: "+a.Text, attrs...)
 }
 
 // pollSeeds polls the seeds and the addresses in also. It returns the seeds' addresses too.
@@ -217,21 +236,31 @@ func (d *driver) join(ctx context.Context, leader string) {
 			d.cfg.Log.Debug("join request failed", "error", err)
 			return
 		case r.Granted:
+			d.rejections = 0
 			d.rejection.Store(nil)
 			d.cfg.Log.Info("joining cluster", "event", "join_started", "cluster", d.metadata.Cluster().String(),
 				"leader", leader)
 			return
 		case !r.Permanent:
 			d.cfg.Log.Debug("join request temporarily rejected; will retry", "leader", leader, "reason", r.Reason)
-		case load(d.rejection.Swap(&r.Reason)) != r.Reason:
-			d.cfg.Log.Warn("cluster rejected join request", "event", "join_rejected", "leader", leader,
-				"reason", r.Reason)
+		default:
+			d.reportRejection(leader, r.Reason)
 		}
 		leader = r.Leader.Name()
 		if r.IsLeader || leader == "" || r.Cluster != d.metadata.Cluster() {
 			return
 		}
 	}
+}
+
+// reportRejection records why the leader keeps rejecting this node, and logs each new reason.
+func (d *driver) reportRejection(leader, reason string) {
+	d.rejections++
+	if d.rejections < minRejections || reason == load(d.rejection.Load()) {
+		return
+	}
+	d.rejection.Store(&reason)
+	d.cfg.Log.Warn("cluster rejected join request", "event", "join_rejected", "leader", leader, "reason", reason)
 }
 
 // sync reports whether this node has the state and the time. It then no longer needs a newer release's data.

@@ -15,6 +15,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // verifyTimeout bounds the check that the sender of a request is still running.
@@ -118,8 +119,7 @@ func (l *leadership) verifyCaller(ctx context.Context, q *Header) error {
 		return nil
 	}
 	l.cfg.Log.Debug("node is unreachable at its advertised address", "node", q.id(), "error", err)
-	return fmt.Errorf("%s %w %s: check the firewall, or set WithAdvertiseAddr", l.metadata.Name, errCannotDial,
-		q.Name)
+	return fmt.Errorf("%s %w %s within %v: %s", l.metadata.Name, errCannotDial, q.Name, verifyTimeout, rpc.DialAdvice)
 }
 
 // aliasesOf returns the disconnected members at whose address the sender of q responds: previous incarnations under

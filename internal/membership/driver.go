@@ -66,7 +66,10 @@ type driver struct {
 
 	searchStatus, rejection atomic.Pointer[string] // see [Member.SearchStatus] and [Member.Rejection]
 	lostQuorum              atomic.Pointer[LostQuorum]
-	warnedNoDataDir         string // the members that queryLeader last warned about
+
+	warnedNoDataDir string    // the members that queryLeader last warned about
+	warnedSearch    time.Time // when reportSearch last warned
+	rejections      int       // the number of permanent rejections since the last granted join
 }
 
 // run performs rounds until ctx is done or the incarnation must stop. wake starts a round early.
@@ -240,7 +243,7 @@ func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Eve
 	case lifecycle.Recover:
 		return nil, newRecovery(a)
 	case lifecycle.Searching:
-		d.searchStatus.Store(&a.Text)
+		d.reportSearch(a)
 	case lifecycle.Warn:
 		d.peers.observeConflicts(whileLeaderless, Conflict{a.Event, a.Text})
 	case lifecycle.ReportQuorum:

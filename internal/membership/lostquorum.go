@@ -31,15 +31,30 @@ func (l *LostQuorum) IDs() (ids []string) {
 	return ids
 }
 
+// healingTime is how long a cluster may take to recover by itself from a crash of half of its voters, if DNS lags.
+const healingTime = time.Minute
+
+// MayNeedRecover reports whether to tell an operator about Recover, which splits the cluster if the missing voters are
+// running. If they are a majority, that is urgent, because their restart can empty the cache.
+func (l *LostQuorum) MayNeedRecover() bool {
+	return len(l.Missing) >= quorum.Majority(l.Voters) || time.Since(l.Since) > healingTime
+}
+
 // String lists the missing voters and advises the operator.
 func (l *LostQuorum) String() string {
+	text := "the cluster has lost its quorum: " + l.describe() + ". Start those that have exited"
+	if l.MayNeedRecover() {
+		text += ". If they cannot be restarted, or to keep this node's data, call Recover on this node first"
+	}
+	return text
+}
+
+func (l *LostQuorum) describe() string {
 	missing := make([]string, len(l.Missing))
 	for i, v := range l.Missing {
 		missing[i] = fmt.Sprintf("%s since %s (%s)", v.ID, v.Since.Format(time.TimeOnly), v.Problem)
 	}
-	return fmt.Sprintf("the cluster has lost its quorum: %d of %d voters are missing: %s. Restart them. "+
-		"If they cannot be restarted, or to keep this node's data, call Recover on this node first",
-		len(l.Missing), l.Voters, strings.Join(missing, ", "))
+	return fmt.Sprintf("%d of %d voters are missing: %s", len(l.Missing), l.Voters, strings.Join(missing, ", "))
 }
 
 // LostQuorum describes the missing voters if the cluster cannot elect a leader without them. Otherwise it
@@ -82,7 +97,7 @@ func (d *driver) updateLostQuorum() {
 			d.cfg.Changed()
 		}
 		d.cfg.Log.Error("the cluster has lost its quorum", "event", "quorum_lost", "voters", l.Voters,
-			"missing", l.IDs(), "detail", l.String())
+			"missing", l.IDs(), "detail", l.describe(), "remedy", "if this persists, run imdgo doctor")
 	}
 }
 

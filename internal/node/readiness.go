@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -179,7 +180,7 @@ func (r *Readiness) explainNotReady(err error) error {
 		if err := r.seeds.Unresolved(); err != nil {
 			reasons = append(reasons, err.Error())
 		}
-		if search := m.SearchStatus(); search != "" {
+		if search := m.SearchStatus(); search != "" && !slices.Contains(reasons, search) {
 			reasons = append(reasons, search)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/config"
 	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/node"
@@ -258,7 +259,7 @@ func quorumProblems(stats node.Stats, rows []health.Row, cfg *config.Config) []m
 	if lost := stats.LostQuorum; lost != nil {
 		text := fmt.Sprintf("writes have failed since %s UTC, because too many voters are unreachable: %s; %s",
 			lost.Since.UTC().Format(time.TimeOnly), strings.Join(lost.IDs(), " "),
-			quorumLossAdvice(rows, cfg.Membership.UncleanRecovery))
+			quorumLossAdvice(lost, rows, cfg.Membership.UncleanRecovery))
 		return []monitor.Problem{catalog.New("quorum_lost", "", text)}
 	}
 	if stats.Leader == "" {
@@ -277,7 +278,7 @@ func quorumProblems(stats node.Stats, rows []health.Row, cfg *config.Config) []m
 
 // quorumLossAdvice tells the operator what to do after a lost quorum. Only a person can know whether the
 // missing machines are permanently gone.
-func quorumLossAdvice(rows []health.Row, uncleanRecovery bool) string {
+func quorumLossAdvice(lost *membership.LostQuorum, rows []health.Row, uncleanRecovery bool) string {
 	voters, missing := countVoters(rows)
 	result := "nothing is lost"
 	condition := "their machines are permanently lost"
@@ -289,9 +290,11 @@ func quorumLossAdvice(rows []health.Row, uncleanRecovery bool) string {
 			condition += " or you need to keep the entries"
 		}
 	}
-	text := fmt.Sprintf("if the missing processes are running, repair the network and do not restart them. If they "+
-		"have exited, start them, and %s. If %s, first call Recover on a remaining member",
-		result, condition)
+	text := "if the missing processes are running, repair the network and do not restart them. If they " +
+		"have exited, start them, and " + result
+	if lost.MayNeedRecover() {
+		text += ". If " + condition + ", first call Recover on a remaining member"
+	}
 	if voters == 2 {
 		text += ". With a third member, writes continue while one is down"
 	}

@@ -1,11 +1,21 @@
 package integration
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -135,4 +145,162 @@ func TestThreeReadyPodsTolerateOneCrashAfterScalingUp(t *testing.T) {
 		d.crash(d.live()[0])
 		d.wantHealed(electionPause)
 	})
+}
+
+// rejectingFirewall refuses all connections while it is enabled.
+type rejectingFirewall struct {
+	imdgo.Network
+	enabled *atomic.Bool
+}
+
+func (f rejectingFirewall) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	if f.enabled.Load() {
+		return nil, syscall.ECONNREFUSED
+	}
+	return f.Network.Dial(ctx, addr)
+}
+
+func TestRejectingFirewallSplitsPairOnlyWithQuorumOfOne(t *testing.T) {
+	t.Parallel()
+	for _, quorum := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newAutoscaled(t)
+			a.list(2)
+			var enabled atomic.Bool
+			for _, name := range pods(1, 2) {
+				network := rejectingFirewall{a.Net().Node(name), &enabled}
+				a.Start(name, imdgo.WithBootstrapQuorum(quorum), imdgo.WithNetwork(network))
+			}
+			a.WaitReady()
+			ok(t, a.Leader().Cache.Set("before", "kept"))
+
+			enabled.Store(true)
+			a.Net().Reset(pod(1), pod(2))
+			time.Sleep(recoveryPause)
+			for _, n := range a.Nodes() {
+				err := n.Cache.Set("during", n.Name)
+				if isSplit := err == nil; isSplit != (quorum == 1) {
+					t.Errorf("quorum %d: Set on %s = %v", quorum, n.Name, err)
+				}
+			}
+
+			enabled.Store(false)
+			time.Sleep(recoveryPause)
+			wantOneWritableCluster(t, a.Cluster)
+			wantGet(t, "before", "kept", a.Nodes()...)
+			winner, _ := a.Leader().Cache.Get("during")
+			wantGet(t, "during", winner, a.Nodes()...)
+		})
+	}
+}
+
+func TestNodeThatFindsNoClusterSaysWhy(t *testing.T) {
+	t.Parallel()
+	for _, seeds := range [][]string{{"dns:shop"}, pods(1, 3)} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newAutoscaled(t)
+			a.list(1)
+			n := a.Start(pod(1), imdgo.WithMembers(seeds...))
+			defer a.Kill(n.Name)
+			wantAfter := func(d time.Duration, warnings int) {
+				t.Helper()
+				time.Sleep(d)
+				if a.log.count("level=WARN") != warnings {
+					t.Fatalf("want %d warnings:\n%s", warnings, a.log.String())
+				}
+			}
+			wantAfter(9*time.Second, 0)
+			wantAfter(2*time.Second, 1)
+			if testtier.IsLong() {
+				wantAfter(4*time.Minute, 1)
+				wantAfter(time.Minute, 2)
+			}
+			explains := regexp.MustCompile(`requires 2 seeds, but only .{2,3}10.0.0.1:6701.*WithBootstrapQuorum`)
+			for _, text := range []string{a.log.String(), n.Cache.Readable().Error()} {
+				if !explains.MatchString(text) || strings.Contains(text, "headless") {
+					t.Errorf("wrong explanation: %s", text)
+				}
+			}
+		})
+	}
+}
+
+func TestHealthySmallDeploymentsReportNothing(t *testing.T) {
+	t.Parallel()
+	for _, n := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			d := runManifest(t, manifest{replicas: n, quorum: n})
+			problems := d.ready()[0].cache.Cluster().Problems()
+			if len(problems) > 0 || d.logs() != "" {
+				t.Errorf("%d pods report %v, and log:\n%s", n, problems, d.logs())
+			}
+		})
+	}
+}
+
+func TestCrashOfOneOfTwoPodsLogsEachFactOnce(t *testing.T) {
+	t.Parallel()
+	forEachPod(t, manifest{replicas: 2, quorum: 2}, func(d *kubeDeployment, pod int) {
+		d.crash(d.live()[pod])
+		survivor := d.ready()[0].cache
+		for range 2 * recoveryPause / requestInterval {
+			err := survivor.WaitReady(within(d.t, time.Millisecond))
+			if text := fmt.Sprint(err, survivor.Cluster().Problems(), d.logs()); strings.Contains(text, "Recover") {
+				d.t.Fatalf("the cluster is healing, but advises Recover: %s", text)
+			}
+			time.Sleep(requestInterval)
+		}
+		d.wantHealed(recoveryPause)
+		for _, c := range d.ready() {
+			events := regexp.MustCompile(`event=\w+`).FindAllString(c.log.String(), -1)
+			distinct := slices.Compact(slices.Sorted(slices.Values(events)))
+			if len(events) > min(len(distinct), 4) {
+				d.t.Errorf("want at most four events, each once:\n%s", c.log.String())
+			}
+		}
+	})
+}
+
+func TestPairThatDoesNotHealAdvisesRecover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDeployment(t, 2)
+		d.Kill(pod(2))
+		time.Sleep(time.Minute + recoveryPause)
+		wantProblem(t, d.Node(pod(1)), "quorum_lost", "call Recover")
+		wantNotReady(t, d.Node(pod(1)), "call Recover", "requires 2 seeds")
+	})
+}
+
+// stallingNetwork completes no dial before a given time, like a process without CPU time.
+type stallingNetwork struct {
+	imdgo.Network
+	until time.Time
+}
+
+func (n stallingNetwork) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	select {
+	case <-time.After(time.Until(n.until)):
+		return n.Network.Dial(ctx, addr)
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func TestJoinIsReportedAsRejectedOnlyIfItKeepsTimingOut(t *testing.T) {
+	t.Parallel()
+	for stall, warnings := range map[time.Duration]int{2 * time.Second: 0, 8 * time.Second: 1} {
+		synctest.Test(t, func(t *testing.T) {
+			const startAfter = 10 * time.Second
+			c := imdgotest.NewCluster(t, 1, imdgotest.WithManualStart())
+			c.Start("n1", imdgo.WithNetwork(stallingNetwork{c.Net().Node("n1"), time.Now().Add(startAfter + stall)}))
+			time.Sleep(startAfter)
+			var log lockedBuffer
+			n := c.Start("joiner", imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
+			ok(t, n.Cache.WaitReady(within(t, time.Minute)))
+			if log.count("event=join_rejected") != warnings || log.count("overloaded") != warnings {
+				t.Errorf("want %d warnings after a stall of %v:\n%s", warnings, stall, log.String())
+			}
+		})
+	}
 }

@@ -109,7 +109,10 @@ type (
 		Reason   string
 	}
 	// Searching explains why the node is in no cluster yet.
-	Searching struct{ Text string }
+	Searching struct {
+		Text    string
+		Overdue bool // it has found no cluster for so long that an operator should know
+	}
 	// Warn reports a condition that may need an operator. It is repeated while the condition lasts.
 	Warn struct{ Event, Text string }
 	// ReportQuorum reports the missing voters, if they prevent an election. [Sync] withdraws the report.

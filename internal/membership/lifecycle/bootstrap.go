@@ -13,6 +13,8 @@ const (
 	// seeds that it lacks once a second.
 	contactTimeout = 2500 * time.Millisecond
 	maxRestartGap  = time.Second // between two incarnations, unless the process writes its data to disk
+	// warningDelay is how long a node lacks a cluster or a leader before it warns. A start or a recovery takes less.
+	warningDelay = 10 * time.Second
 	// maxYields is the number of attempts that a node aborts in favor of a competing bootstrapper. Without a limit,
 	// two nodes could yield to each other forever.
 	maxYields = 3
@@ -53,7 +55,6 @@ func (m *Machine) stepDiscovering(e Event) {
 	case Polled:
 		m.inSeeds = e.FoundSelf
 		s := m.survey(&e)
-		m.emit(Searching{Text: m.describeSearch(s)})
 		if r, ok := s.find(s.followsOtherLeader); ok {
 			// If this node's predecessor led a pair, there will be no next leader, and a join would only time out.
 			ledPair := r.Leader.Name() == m.cfg.Self.Name() && len(r.Voters) == 2
@@ -70,6 +71,7 @@ func (m *Machine) stepDiscovering(e Event) {
 		survivor, _ := s.find(func(r Peer) bool { return r.Cluster != 0 && s.isViable(r) })
 		m.search.poll = &e
 		m.search.survivor = survivor.ID.Name()
+		m.reportSearch(s)
 		m.emit(CheckSeeds{})
 	case SeedsChecked:
 		poll := m.search.poll
@@ -89,6 +91,22 @@ func (m *Machine) searchTargets() []string {
 	return addrs
 }
 
+// reportSearch explains what a node without a cluster waits for.
+func (m *Machine) reportSearch(s *survey) {
+	isOverdue := m.since(m.started) >= warningDelay
+	if m.search.survivor == "" {
+		text := m.describeSearch(s) + "; start the missing nodes, or check WithMembers and WithBootstrapQuorum"
+		m.emit(Searching{Text: text, Overdue: isOverdue})
+		return
+	}
+	text := fmt.Sprintf("waiting for the cluster of %s to elect a leader or to recover: see that node's log",
+		m.search.survivor)
+	m.emit(Searching{Text: text})
+	if isOverdue {
+		m.emit(Warn{Event: "cluster_leaderless", Text: text})
+	}
+}
+
 func (m *Machine) describeSearch(s *survey) string {
 	needed := m.cfg.BootstrapQuorum
 	seeds := s.Seeds
@@ -103,10 +121,16 @@ func (m *Machine) describeSearch(s *survey) string {
 		return s.at(addr).Outcome != Responded && addr != m.cfg.Self.Name()
 	})
 	text := fmt.Sprintf("bootstrapping requires %d seeds, but only %q of %q responded", needed, responded, seeds)
-	if m.cfg.Dynamic && len(s.Seeds) > 0 && len(s.Seeds) < m.cfg.BootstrapQuorum {
-		text += "; DNS must return the address of every node, so a Kubernetes service must be headless"
+	if len(responded) >= needed {
+		text = fmt.Sprintf("bootstrapping requires %d seeds to agree, and %q responded", needed, responded)
 	}
-	if !m.inSeeds {
+	mayBeClusterIP := len(s.Seeds) == 1 && s.Seeds[0] != m.cfg.Self.Name()
+	switch {
+	case m.cfg.Dynamic && mayBeClusterIP:
+		text += "; DNS does not list this node's address yet (a Kubernetes service must be headless)"
+	case m.cfg.Dynamic && !m.inSeeds:
+		text += "; DNS does not list this node yet"
+	case !m.inSeeds:
 		text += "; this node is not a seed, so it can only join an existing cluster"
 	}
 	return text
@@ -122,11 +146,6 @@ func (m *Machine) mustAwaitContact() bool {
 
 // considerBootstrap acts on a poll in which no peer knew a leader.
 func (m *Machine) considerBootstrap(s *survey) {
-	hasSurvivor := m.search.survivor != ""
-	if hasSurvivor && m.since(m.started) > electionGracePeriod {
-		m.warnf("cluster_leaderless", "waiting for the cluster of %s to elect a leader: start its missing members, or "+
-			"call Recover on %[1]s if their machines are permanently lost", m.search.survivor)
-	}
 	if !m.inSeeds || m.mustAwaitContact() {
 		return
 	}
@@ -135,7 +154,7 @@ func (m *Machine) considerBootstrap(s *survey) {
 		return
 	}
 	candidates := s.peers(m.isCandidate)
-	m.trackSurvivor(s, hasSurvivor)
+	m.trackSurvivor(s)
 	m.search.ready = !m.search.survivorMayRecover(m.now) && m.local.NewerData == nil &&
 		m.seeds().hasQuorum(candidates, candidates) && m.seeds().isListedMajority(candidates, s.Listing)
 	defers := slices.ContainsFunc(candidates, func(r Peer) bool {
@@ -155,9 +174,9 @@ func (s *search) survivorMayRecover(now time.Time) bool {
 	return now.Sub(s.restartingSince) < maxRestartGap || now.Sub(s.survivorSeen) < maxRestartGap
 }
 
-func (m *Machine) trackSurvivor(s *survey, responds bool) {
+func (m *Machine) trackSurvivor(s *survey) {
 	i := slices.IndexFunc(s.Responses, func(r Response) bool { return r.Outcome == Restarting })
-	if responds {
+	if m.search.survivor != "" {
 		m.search.survivorSeen = m.now
 	} else if i < 0 {
 		m.search.restartingSince = time.Time{}

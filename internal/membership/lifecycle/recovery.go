@@ -47,11 +47,14 @@ func (m *Machine) hasConsented() bool { return m.since(m.consentedAt) < consentT
 // consent would only suspend voting while a missing voter may return.
 func (m *Machine) considerRecovery(s *survey, voters []transport.NodeID, mode RecoveryMode) {
 	seeds := s.peers(m.seeds().isSeed)
-	if !m.seeds().isListedMajority(seeds, s.Listing) {
-		m.warnf("cluster_leaderless", "cannot recover yet: as for a new cluster, %s", m.describeSearch(s))
+	hasQuorum := m.cfg.AnyMayVote || m.seeds().hasQuorum(seeds, nil)
+	if !hasQuorum || !m.seeds().isListedMajority(seeds, s.Listing) {
+		if m.since(m.leaderlessSince) >= warningDelay {
+			m.warnf("cluster_leaderless", "cannot recover yet: as for a new cluster, %s", m.describeSearch(s))
+		}
 		return
 	}
-	if m.hasConsented() || (!m.cfg.AnyMayVote && !m.seeds().hasQuorum(seeds, nil)) {
+	if m.hasConsented() {
 		return
 	}
 	if m.nextPromise.isHeld() && m.nextPromise.check(s, nextIncarnation) == promiseBinding {

@@ -346,6 +346,9 @@ func (e *MovedError) Unwrap() error { return ErrMoved }
 // alias, so a retry reaches the node by its name.
 var errAlias = errors.New("dialed address differs from the peer's advertised address")
 
+// DialAdvice lists the reasons why a running node cannot be dialed in time. A timeout does not tell them apart.
+const DialAdvice = "if this persists, a node is overloaded, the port is blocked, or the address needs WithAdvertiseAddr"
+
 // dial opens the connection to pr, or prompts pr to dial back.
 func (p *Pool) dial(pr *peer) error {
 	ctx, cancel := context.WithTimeout(p.ctx, helloTimeout)
@@ -419,8 +422,8 @@ func (p *Pool) dial(pr *peer) error {
 		p.dialBackErr.Store(nil)
 		return nil
 	case <-ctx.Done():
-		err := fmt.Errorf("%s responds, but cannot dial this node at %s: check the firewall, or set WithAdvertiseAddr",
-			pr.addr, cmp.Or(p.cfg.DialAddr, p.cfg.Addr))
+		err := fmt.Errorf("%s responds, but cannot dial this node at %s within %v: %s",
+			pr.addr, cmp.Or(p.cfg.DialAddr, p.cfg.Addr), helloTimeout, DialAdvice)
 		p.dialBackErr.Store(&err)
 		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
