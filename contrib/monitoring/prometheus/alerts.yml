@@ -60,9 +60,9 @@ groups:
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#member_unreachable
 
       # The leader removes a dead member, which is then no longer unreachable. DNS seeds do not tell how
-      # many members to expect, so two voters count as too few.
+      # many members to expect, so one or two voters count as too few if the job has more targets.
       - alert: ImdgoMembersMissing
-        expr: max by (job) (imdgo_problems{name="members_missing"}) > 0 or max by (job) (imdgo_members{kind="voter"}) == 2
+        expr: max by (job) (imdgo_problems{name="members_missing"}) > 0 or (max by (job) (imdgo_members{kind="voter"}) <= 2) < count by (job) (up)
         for: 5m
         labels: {severity: warning}
         annotations:

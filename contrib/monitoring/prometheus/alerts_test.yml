@@ -100,11 +100,25 @@ tests:
             exp_annotations:
               summary: Invalidations are pending in the imdgo cluster of shop, so some members may serve stale values.
               runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#invalidations_pending
-  - name: the leader has removed dead members, with DNS seeds and with a list
+  - name: the leader has removed dead members, with DNS seeds and with a list; small clusters are complete
     interval: 1m
     input_series:
       - series: imdgo_members{job="dns", instance="a", kind="voter"}
         values: 3 3 2x10
+      - series: up{job="dns", instance="a"}
+        values: 1x12
+      - series: up{job="dns", instance="b"}
+        values: 1x12
+      - series: up{job="dns", instance="c"}
+        values: 1 0x11
+      - series: imdgo_members{job="pair", instance="a", kind="voter"}
+        values: 2x12
+      - series: up{job="pair", instance="a"}
+        values: 1x12
+      - series: up{job="pair", instance="b"}
+        values: 1x12
+      - series: up{job="single", instance="a"}
+        values: 1x12
       - series: imdgo_members{job="list", instance="a", kind="voter"}
         values: 5 5 3x10
       - series: imdgo_problems{job="list", instance="a", name="members_missing", severity="warning"}

@@ -44,6 +44,8 @@ func metrics(t *testing.T) map[string]bool {
 		t.Fatal(err)
 	}
 	known := map[string]bool{"imdgo_tls_certificate_expiry_timestamp_seconds": true} // only with TLS
+	// Prometheus records this one for each target.
+	known["up"] = true
 	for _, m := range cache.Cluster().Metrics() {
 		known[m.Name] = true
 		if m.Type == monitor.Histogram {
