@@ -18,7 +18,7 @@ import (
 )
 
 // origins are the states from which the model searches, as transcript commands. They lie just before the decisions
-// that matter, so that a bounded search reaches those. In each, the seeds are a, b and c.
+// that matter, so that a bounded search reaches those. The seeds are a, b and c, unless DNS lists them.
 var origins = []struct {
 	name, commands string
 	quick, long    int // the depth in each tier
@@ -34,6 +34,12 @@ var origins = []struct {
 		"restart c; raft ab; round ab; skip 3s; step ab; step ab", 4, 6},
 	{"two clusters", "cluster ab; isolate a; restart b; start c; wait 3s; write b", 3, 6},
 	{"two of three voters lost", "cluster abc; restart bc; raft a; round a; skip 3s", 3, 6},
+	{"one of two pods exited", "new dns=1; dns ab; cluster ab; kill b; raft a; round a; skip 3s", 4, 7},
+	{"a second pod joins", "new dns=1; dns a; cluster a; dns ab; start b; round b; raft a", 4, 7},
+	{"a third pod replaces one", "new dns=2; dns abc; cluster ab; kill b; start c; raft a; round a; skip 3s", 3, 6},
+	{"firewall between two pods", "new dns=2; dns abc; cluster ab; reject a b; start c; raft ab; round ab; " +
+		"skip 3s; step ab; step ab", 3, 5},
+	{"three pods, one lagging", "new dns=2; dns abc; cluster abc; reject c ab; write a; raft c; round c", 3, 6},
 }
 
 // TestModel checks the invariants after every sequence of moves up to some depth, and that the nodes then form one
@@ -63,6 +69,8 @@ func TestModelFindsBugs(t *testing.T) {
 			func(n *node) { n.policy.BootstrapQuorum, n.machine.cfg.BootstrapQuorum = 1, 1 }},
 		{"a bootstrap needs an absent seed", "start abc", "no progress",
 			func(n *node) { n.policy.BootstrapQuorum, n.machine.cfg.BootstrapQuorum = 4, 4 }},
+		{"each side of a firewall is a quorum", "new dns=1; dns ab; cluster ab; reject a b; raft ab; round ab",
+			"both accept writes", func(*node) {}},
 		{"a promise is forgotten", "start abc; cut a b; cut b a; step ab; step ab; step a", "two clusters",
 			func(n *node) {
 				if n.machine.state == Promised {
@@ -135,19 +143,21 @@ type move struct {
 // faultCost makes a fault count as two moves. The search then has time for longer interleavings.
 const faultCost = 2
 
-func allMoves() []move {
+// allMoves returns the moves for the nodes of start.
+func allMoves(start *world) []move {
 	moves := []move{
-		{"heal", 1, func(w *world) { w.cuts = nil }},
+		{"heal", 1, (*world).heal},
 		{"skip 3s", 1, func(w *world) { w.now = w.now.Add(3 * time.Second) }},
 		{"skip 31s", faultCost, func(w *world) { w.now = w.now.Add(forever) }},
 	}
-	for _, name := range letters("abc") {
+	for _, n := range start.nodes {
+		name := n.ID.Name()
 		add := func(format string, cost int, do func(*world, *node)) {
 			moves = append(moves, move{strings.ReplaceAll(format, "?", name), cost,
 				func(w *world) { do(w, w.node(name)) }})
 		}
-		add("step ?", 1, (*world).advance)
-		add("round ?", 1, (*world).finishRound)
+		add("step ?", 1, ifRunning((*world).advance))
+		add("round ?", 1, ifRunning((*world).finishRound))
 		add("raft ?", 1, (*world).runRaft)
 		add("write ?", 1, func(w *world, n *node) {
 			if n.leads() && w.writes < 3 {
@@ -156,13 +166,27 @@ func allMoves() []move {
 		})
 		add("restart ?", faultCost, (*world).start)
 		add("isolate ?", faultCost, func(w *world, n *node) { w.partition(n.ID.Name(), "") })
-		add("set ? lossy; round ?; unset ? lossy", faultCost, func(w *world, n *node) {
+		add("set ? lossy; round ?; unset ? lossy", faultCost, ifRunning(func(w *world, n *node) {
 			n.faults = []fault{lossy}
 			w.finishRound(n)
 			n.faults = nil
-		})
+		}))
+		if n.dynamic { // with static seeds, a refused connection proves nothing
+			add("kill ?", faultCost, (*world).kill)
+		}
+		if n.dynamic && 2*n.policy.BootstrapQuorum > len(start.nodes) { // otherwise a firewall may split them
+			add("reject ?", faultCost, func(w *world, n *node) { w.reject(n.ID.Name(), "") })
+		}
 	}
 	return moves
+}
+
+func ifRunning(do func(*world, *node)) func(*world, *node) {
+	return func(w *world, n *node) {
+		if n.running {
+			do(w, n)
+		}
+	}
 }
 
 // explore searches breadth first, and returns the number of states, or a shortest way to a violation.
@@ -179,7 +203,7 @@ func explore(t *testing.T, start *world, depth int) (states int, err error) {
 	}
 	var h hasher
 	seen, converging := make(map[uint64]bool), make(map[uint64]bool)
-	moves, levels := allMoves(), make([][]path, depth+1)
+	moves, levels := allMoves(start), make([][]path, depth+1)
 	levels[0] = []path{{world: start}}
 	for level := 1; level <= depth; level++ {
 		for _, m := range moves {
@@ -210,10 +234,15 @@ func explore(t *testing.T, start *world, depth int) (states int, err error) {
 // maxHealing is how long a cluster may take to resume writes once its nodes can reach each other.
 const maxHealing = time.Minute
 
-// converge heals the network, and runs a fair schedule until all nodes are active in one cluster. It stops early in
-// a state that is known to lead there.
+// converge heals the network, starts the nodes that are down, and runs a fair schedule until all are active in one
+// cluster. It stops early in a state that is known to lead there.
 func (w *world) converge(h *hasher, known map[uint64]bool) error {
-	w.cuts = nil
+	w.heal()
+	for i := range w.nodes {
+		if n := &w.nodes[i]; !n.running {
+			w.start(n)
+		}
+	}
 	var visited []uint64
 	for range maxHealing / time.Second {
 		w.run(time.Second)
@@ -269,7 +298,8 @@ func (w *world) noteVoters(l *node) {
 	w.voters = len(l.log.voters)
 	w.intact = slices.DeleteFunc(slices.Clone(l.log.voters), func(id transport.NodeID) bool {
 		n := w.node(id.Name())
-		return n.ID != id && n.machine.Status().Reserved != id.Incarnation()
+		hasExited := !n.running && !n.durable
+		return hasExited || (n.ID != id && n.machine.Status().Reserved != id.Incarnation())
 	})
 }
 
@@ -323,7 +353,7 @@ func (w *world) hasLostBootstrapper(n *node) bool {
 	return !to.running || to.ID != p.to || wasSilent
 }
 
-// countMissed returns how many intact voters the last poll of n found silent.
+// countMissed returns how many intact voters the last poll of n could not reach.
 func (w *world) countMissed(n *node) (count int) {
 	for _, id := range w.intact {
 		count += strings.Count(n.missed, id.Name())
@@ -419,8 +449,11 @@ func (h *hasher) add(v reflect.Value) {
 		h.buf = binary.AppendVarint(h.buf, v.Int())
 	case reflect.Func:
 	case reflect.Map: // a quorum.Listing
-		if v.Len() > 0 {
-			panic("the model has only static seeds")
+		for _, name := range letters("abc") {
+			if responder := v.MapIndex(reflect.ValueOf(name)); responder.IsValid() {
+				h.buf = append(h.buf, name...)
+				h.add(responder)
+			}
 		}
 	default:
 		h.buf = binary.AppendUvarint(h.buf, v.Uint())

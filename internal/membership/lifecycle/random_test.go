@@ -36,6 +36,9 @@ func TestRandomChanges(t *testing.T) {
 		"seeds=a voters=3; cluster abcd",
 		"seeds=ab voters=2; cluster abcd",
 		"dns=2 voters=3; dns abcd; cluster abcd",
+		"dns=1; dns ab; cluster ab",
+		"dns=1; dns abcd; cluster abcd",
+		"dns=2; dns ab; cluster abc",
 	} {
 		t.Run(setup, func(t *testing.T) {
 			t.Parallel()
@@ -173,6 +176,15 @@ func (h *randomHistory) crash() (crashed string, writes uint64) {
 	h.logf("crash %q", crashed)
 	writes = h.acknowledged
 	for _, name := range letters(crashed) {
+		h.kill(h.node(name))
+	}
+	if h.nodes[0].dynamic && h.rand.IntN(2) == 0 {
+		h.logf("their ports refuse connections for 4 s")
+		for range 4 * time.Second / randomTurn {
+			h.turn()
+		}
+	}
+	for _, name := range letters(crashed) {
 		h.wipe(h.node(name))
 	}
 	return crashed, writes
@@ -206,7 +218,7 @@ func (h *randomHistory) turn() {
 		h.runRaft(&h.nodes[i])
 	}
 	for _, i := range h.rand.Perm(len(h.nodes)) {
-		h.finishRound(&h.nodes[i])
+		ifRunning((*world).finishRound)(h.world, &h.nodes[i])
 	}
 }
 

@@ -68,7 +68,7 @@ type node struct {
 
 	duplicateSeen time.Time
 	splitBrain    []transport.ClusterID
-	missed        string // the addresses that its last poll found silent
+	missed        string // the addresses that the network hid from its last poll
 }
 
 // A fault is a condition of a node. It outlasts restarts.
@@ -335,7 +335,7 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 			if r.Outcome = Taken; addr == n.ID.Name() {
 				continue
 			}
-		case outcome == Silent:
+		case outcome == Silent, outcome == Refused && w.node(addr) != nil && w.node(addr).running:
 			n.missed += addr
 		case to == nil:
 		case to.ID.Name() != addr && slices.Contains(names(n.log.members), addr):
