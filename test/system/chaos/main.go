@@ -24,12 +24,13 @@
 // A history is a simulated run with one or two services. Their nodes crash, change addresses and get new
 // seeds, and DNS is sometimes wrong. Once all faults are repaired, each service must converge to one
 // cluster without an operator. For a violation, the command prints the timeline, and then a timeline that
-// is reduced to the necessary events. From seed 113, every tenth history has an autoscaled service.
+// is reduced to the necessary events. From seed 113, every tenth history has an autoscaled service, and
+// from seed 117, a Deployment of one to three pods.
 //
 // # Extending the harness
 //   - A new guarantee: add a workload and its checker; see package workload.
 //   - A new way to break a cluster: add an element to the list in package faults.
-//   - A new event in histories: add an element to kinds or isolatedKinds in package histories.
+//   - A new event in histories: add an element to kinds, isolatedKinds or smallKinds in package histories.
 //   - A window that is too short for random faults to hit: call failpoint.At in imdgo, and list the point in
 //     package faults.
 //   - A planted bug: add a patch to bugs/bugs.txt. Each checker needs at least one bug that it finds.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
@@ -46,6 +47,13 @@ func (s *dnsServer) configure(stale bool, limit int) {
 	if !stale {
 		s.served = s.records
 	}
+}
+
+// isTruncated reports whether a fault limits the addresses in a response.
+func (s *dnsServer) isTruncated() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.limit > 0
 }
 
 // resolver is a node's view of the DNS server. It resolves short names in the node's namespace.
@@ -118,7 +126,8 @@ func (v resolver) LookupCNAME(_ context.Context, host string) (string, error) {
 // machine is a node's view of the network. It resolves the names that it dials.
 type machine struct {
 	*imdgotest.NodeNet
-	dns resolver
+	dns        resolver
+	isRejected func(address string) bool
 }
 
 // Dial implements [imdgo.Network].
@@ -133,6 +142,9 @@ func (m machine) Dial(ctx context.Context, address string) (net.Conn, error) {
 			return nil, err
 		}
 		address = nodeAddress(ips[0])
+	}
+	if m.isRejected(address) {
+		return nil, syscall.ECONNREFUSED
 	}
 	return m.NodeNet.Dial(ctx, address)
 }

@@ -12,7 +12,7 @@ func (p *planner) generateWorld() {
 	p.latency = oneOf(p, 0, time.Millisecond, 30*time.Millisecond)
 	p.recoveryDelay = oneOf(p, 0, 500*time.Millisecond)
 	p.dns.port = oneOf[uint16](p, port, 0)
-	special := p.rollingReplacement || p.autoscaled
+	special := p.rollingReplacement || p.replacesPods()
 	if !special {
 		p.dns.defaultLimit = oneOf(p, 0, 1, 2, 3)
 	}
@@ -68,6 +68,12 @@ func (p *planner) generateService(name, namespace string, first byte) {
 		s.durable = false
 		size = p.podTarget()
 		minimum = minPods
+	}
+	if p.small {
+		s.discovery = oneOf(p, byDNS, byDNS, bySRV)
+		s.durable = false
+		size = oneOf(p, 1, 2, 2, 3)
+		minimum = oneOf(p, 1, size)
 	}
 	if s.discovery != byName {
 		s.bootstrapQuorumOption = minimum/2 + 1
@@ -130,7 +136,7 @@ func (s *service) newMember() *node {
 		zone:    s.zone(s.numMembers),
 	}
 	s.numMembers++
-	if s.autoscaled { // there are not enough letters
+	if s.replacesPods() { // there are not enough letters
 		n.name = fmt.Sprint("p", s.numMembers)
 	}
 	s.nodes = append(s.nodes, n)

@@ -141,6 +141,7 @@ func newWorld(cfg Config) *world {
 		dns:        &dnsServer{rand: rand.New(rand.NewPCG(cfg.Seed, 4))},
 		seed:       cfg.Seed,
 		autoscaled: isAutoscaled(cfg.Seed),
+		small:      isSmall(cfg.Seed),
 		dir:        cfg.Dir,
 		log:        cfg.Log,
 		start:      start,
@@ -219,10 +220,10 @@ func (p *planner) repair() {
 			}
 			if !slices.Contains(s.seeds, n) {
 				n.crash(false)
-				if p.autoscaled { // in case the scale-down was skipped; see Config.Only
+				if p.replacesPods() { // it cannot restart, or its deletion was skipped; see Config.Only
 					s.unlist([]*node{n})
 				}
-			} else if (!p.autoscaled && !slices.Equal(n.currentSeeds, s.seeds)) || n.isDrained() {
+			} else if (!p.replacesPods() && !slices.Equal(n.currentSeeds, s.seeds)) || n.isDrained() {
 				n.stop()
 			}
 		}

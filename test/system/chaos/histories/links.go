@@ -25,6 +25,7 @@ const (
 	cut        linkFault = 1 << iota // the network drops packets, in either direction
 	unresolved                       // DNS has a stale record of a seed, or may omit it from a truncated response
 	unlisted                         // the other node is a seed, but not in this node's seed list
+	rejected                         // the link is also cut, but by a firewall, so the other node seems to have exited
 )
 
 // link is a pair of nodes, and the fault between them.
@@ -63,6 +64,9 @@ func (w *world) recordLinks() {
 			for to := range s.running {
 				if from != to && w.isCut(from, to) {
 					current[link{from, to, cut}] = true
+				}
+				if w.hasFirewall(from, to) {
+					current[link{from, to, rejected}] = true
 				}
 				if o := from.faultToSeed(to); o != 0 {
 					current[link{from, to, o}] = true
@@ -150,7 +154,8 @@ func (n *node) discovered(now, memory time.Duration) (found []*node) {
 	for other, p := range n.running {
 		isReturned := slices.ContainsFunc(own.lookups[p.addr], isRemembered) ||
 			!n.wasBroken(before(now, pollAge), unresolved, between(n, other))
-		if n.lists(other) && p.started <= now-pollAge && isReturned {
+		isRejected := n.wasBroken(before(now, attemptTime), rejected, between(n, other))
+		if n.lists(other) && p.started <= now-pollAge && isReturned && !isRejected {
 			found = append(found, other)
 		}
 	}

@@ -75,6 +75,11 @@ func (p *planner) plan() {
 	for _, s := range p.services {
 		p.startService(s)
 	}
+	if p.small {
+		p.kinds = append(p.kinds, smallKinds...)
+		p.pause(settled)
+		p.addFault(p.services[0], smallKinds) // while the service is healthy
+	}
 	p.pause(oneOf(p, slow, oneOf(p, p.pauseKinds...)))
 	// Limit the total duration: long pauses find few bugs, but take most of the CPU time.
 	limit := p.length + oneOf(p, limits...)
@@ -158,6 +163,9 @@ func (p *planner) startService(s *service) {
 		p.launch(n, "starts with the seeds "+namesOf(seeds), seeds)
 	}
 	s.mixedSeeds = s.seedsChange
+	if p.small {
+		return // extra processes may join later
+	}
 	for range oneOf(p, 0, 0, 1, 2) {
 		p.join(s)
 	}

@@ -44,11 +44,9 @@ func (p *planner) planRolling(s *service) {
 	s.seeds = nil
 	var steps []replacement
 	for _, n := range old {
-		next := s.newMember()
-		p.numAddrs++
+		next := p.newPod(s)
 		n.up = false
 		next.up = true
-		next.plannedAddr = netip.AddrFrom4([4]byte{10, 0, 0, p.numAddrs})
 		s.seeds = append(s.seeds, next)
 		steps = append(steps, replacement{n, next, pause(), pause(), oneOf(p, 0, pause()), p.IntN(2) == 0})
 	}
@@ -65,7 +63,7 @@ func (s *service) replaceMembers(steps []replacement) {
 	}
 	var problem string
 	for _, r := range steps {
-		problem = cmp.Or(problem, r.old.awaitReady())
+		problem = cmp.Or(problem, r.old.awaitReady(maxRecovery))
 	}
 	problem = cmp.Or(problem, steps[0].old.do(call.Set, "before").Error)
 	if problem != "" {
@@ -79,7 +77,7 @@ func (s *service) replaceMembers(steps []replacement) {
 		s.logf("%s starts at %v", r.next.name, r.next.plannedAddr)
 		r.next.run(s.seeds, r.next.plannedAddr)
 		time.Sleep(r.startup)
-		if reason := r.next.awaitReady(); reason != "" {
+		if reason := r.next.awaitReady(maxRecovery); reason != "" {
 			s.fail("stuck rolling replacement of %s: %s is not ready after %v: %s", s.title(), r.next.name,
 				maxRecovery, reason)
 			return
@@ -108,14 +106,13 @@ func (s *service) replaceMembers(steps []replacement) {
 	}
 }
 
-// awaitReady waits up to maxRecovery for a node to become ready. It returns "" on success, and otherwise the
-// reason.
-func (n *node) awaitReady() string {
+// awaitReady waits for a node to become ready. It returns "" on success, and otherwise the reason.
+func (n *node) awaitReady(timeout time.Duration) string {
 	cache := n.process()
 	if cache == nil {
 		return "not running"
 	}
-	return call.NewCaller(cache).Do(&call.Call{Kind: call.Ready, Timeout: maxRecovery}).Error
+	return call.NewCaller(cache).Do(&call.Call{Kind: call.Ready, Timeout: timeout}).Error
 }
 
 // do writes or reads a key of the rollingMap. Unlike [service.Do], it uses the same key in every

@@ -36,6 +36,7 @@ type world struct {
 	observers     sync.WaitGroup     // the goroutines that record log events
 	seed          uint64
 	autoscaled    bool                   // the only service is autoscaled; see isAutoscaled
+	small         bool                   // the only service is small; see isSmall
 	latency       time.Duration          // one-way latency of the slowest link
 	recoveryDelay time.Duration          // how long a recovering node belongs to no cluster
 	stepLogged    chan string            // receives the stepEvents that the nodes log
@@ -54,7 +55,11 @@ type world struct {
 	formations  map[string]*formation // by cluster ID
 	brokenLinks []brokenLink
 	staleDNS    []span
+	firewalled  []*node // see [node.rejectConnections]
 }
+
+// replacesPods reports whether the history deletes pods, and creates others.
+func (w *world) replacesPods() bool { return w.autoscaled || w.small }
 
 // span is a time interval within a run.
 type span struct{ from, to time.Duration }
@@ -167,7 +172,7 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 		}
 	}
 	opts := []imdgo.Option{imdgo.WithMembers(n.seedArgs(seeds)...), imdgo.WithResolver(names),
-		imdgo.WithNetwork(machine{n.network.Node(addr.String()), names}),
+		imdgo.WithNetwork(machine{n.network.Node(addr.String()), names, n.isRejected}),
 		imdgo.WithClock(n.clock.Node(n.name)), imdgo.WithMemoryBytes(4 << 20),
 		imdgo.WithDeadMemberTimeout(n.deadTimeout), imdgo.WithZone(n.zone), imdgo.WithMaxVoters(n.maxVoters),
 		imdgo.WithLogger(slog.New(logObserver{n.log, n}).With("node", n.name)), imdgo.WithBindAddr(nodeAddress(addr))}
@@ -351,6 +356,9 @@ func (w *world) cut(between func(from, to *node) bool) {
 }
 
 func (w *world) heal() {
+	w.mu.Lock()
+	w.firewalled = nil
+	w.mu.Unlock()
 	w.cuts = nil
 	w.applyCuts()
 	w.recordLinks()
