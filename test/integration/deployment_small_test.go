@@ -19,10 +19,11 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// The longest pauses of writes, as docs/kubernetes.md states them.
+// The longest pauses of writes; see the table in docs/kubernetes.md.
 const (
 	electionPause = time.Second
 	recoveryPause = 8 * time.Second
+	deletionPause = 2*time.Minute + 2*recoveryPause
 	listingPause  = dnsCacheTime + recoveryPause
 )
 
@@ -35,23 +36,68 @@ func forEachPod(t *testing.T, m manifest, test func(d *kubeDeployment, pod int))
 	}
 }
 
-// The new release exits five seconds after each start, and never becomes ready, so Kubernetes keeps the old pod.
-func TestCrashLoopLeavesTheOnlyOldPodWriting(t *testing.T) {
+// The new release exits five seconds after each start, and never becomes ready, so Kubernetes keeps the old pods.
+func TestCrashLoopLeavesTheOldPodsWriting(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		d := runManifest(t, manifest{replicas: 1, quorum: 1})
-		p := d.create()
-		d.locked(func() { p.broken = true })
-		time.Sleep(8 * time.Second)
-		for _, backoff := range []time.Duration{10 * time.Second, 20 * time.Second} {
+	pauses := []time.Duration{recoveryPause, electionPause, electionPause}
+	for i, pause := range pauses[:testtier.Pick(1, 3)] {
+		synctest.Test(t, func(t *testing.T) {
+			replicas := i + 1
+			d := runManifest(t, manifest{replicas: replicas, quorum: replicas/2 + 1})
+			p := d.create()
+			d.locked(func() { p.broken = true })
+			time.Sleep(8 * time.Second)
+			for _, backoff := range []time.Duration{10 * time.Second, 20 * time.Second} {
+				d.kill(p)
+				d.startAfter(p, backoff)
+				time.Sleep(backoff + 5*time.Second)
+			}
 			d.kill(p)
-			d.startAfter(p, backoff)
-			time.Sleep(backoff + 5*time.Second)
+			d.terminate(p)
+			d.wantHealed(pause)
+		})
+	}
+}
+
+func TestRolloutOfOneOrTwoPodsKeepsEntries(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, n := range []int{1, 2} {
+		for skipsClose, pause := range map[bool]time.Duration{false: electionPause, true: deletionPause} {
+			synctest.Test(t, func(t *testing.T) {
+				d := runManifest(t, manifest{replicas: n, quorum: n, skipsClose: skipsClose})
+				d.rollOut()
+				time.Sleep(preStopTime + pause)
+				d.wantHealed(pause)
+			})
 		}
-		d.kill(p)
-		d.terminate(p)
-		d.wantHealed(recoveryPause)
+	}
+}
+
+func TestOnlyPodRestartsEmpty(t *testing.T) {
+	t.Parallel()
+	forEachPod(t, manifest{replicas: 1, quorum: 1}, func(d *kubeDeployment, pod int) {
+		d.crash(d.live()[pod])
+		d.awaitReady(1, recoveryPause)
+		if d.lostSessions() == 0 {
+			d.t.Error("the sessions have survived their only pod")
+		}
 	})
+}
+
+func TestDeletingThePodOfALostMachineHeals(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for replicas, pause := range map[int]time.Duration{2: deletionPause, 3: 2 * electionPause} {
+		forEachPod(t, manifest{replicas: replicas, quorum: 2}, func(d *kubeDeployment, pod int) {
+			p := d.live()[pod]
+			d.network.Isolate(p.ip)
+			d.kill(p)
+			d.terminate(p)
+			d.create()
+			d.wantHealed(pause)
+		})
+	}
 }
 
 func TestOneOfTwoPodsContinuesAloneWithQuorumOfOne(t *testing.T) {
