@@ -96,8 +96,8 @@ func WithAdvertiseAddr(addr string) Option {
 // the cases in which two clusters can still form; they merge when they meet. A value above half of the
 // maximum also protects against incomplete DNS responses, but no cluster forms while fewer than n nodes run.
 //
-// Voters are then chosen from the nodes in the DNS response. Other nodes, such as jobs, are promoted only
-// temporarily, while there are fewer than n voters.
+// Voters are then chosen from the nodes in the DNS response. Other nodes, such as new pods and jobs, vote only
+// to make up max(3, 2n-1) live voters. For one or two nodes, see docs/kubernetes.md.
 //
 // With a static list, n must be more than half of its length, and at most all of it. The option can only
 // raise the default, which is already safe. Unless you set [WithMaxVoters], that is a majority of the list,
@@ -191,6 +191,7 @@ func WithMaxVoters(n int) Option {
 //
 // After the timeout, a cluster without a quorum stops waiting for unreachable voters, unless they
 // could be a quorum behind a network partition, or DNS still lists them; see docs/design/failures.md.
+// With DNS and no data directories, it does not wait if half of the voters refuse connections.
 //
 // The entries survive if at least half of the voters are still running. Otherwise the cluster
 // restarts empty, unless [Cluster.Recover] was called first. With data directories, this timeout
