@@ -53,7 +53,7 @@ func (p *planner) replacePod(s *service, old *node) (next *node, start func()) {
 func (p *planner) rollOutFast(s *service) bool {
 	old := s.seeds
 	closes := p.IntN(4) > 0
-	outrunsDNS := p.IntN(2) == 0
+	outrunsDNS := s.discovery == byDNS && p.IntN(2) == 0 // otherwise the new pods' names would not resolve
 	var steps []func()
 	for _, n := range old {
 		next, start := p.replacePod(s, n)
