@@ -112,10 +112,9 @@ func (p VoterPolicy) replaceDeadVoter(members []Member) Change {
 	return Change{}
 }
 
-// demotableVoter returns a dead voter that can be demoted because its successor is already a voter. That is the
-// case if there are more than MaxVoters voters. It is also the case if the number of voters is even and the
-// others suffice: they include p.Seeds seeds, or p.MinVoters are alive. That happens in a rolling update of three
-// pods: four voters, one of them dead, tolerate no further failure, whereas the three live ones alone tolerate one.
+// demotableVoter returns a dead voter that can be demoted without a further promotion. That is the case if there are
+// more than MaxVoters voters. It is also the case if enough voters remain, and they then tolerate more failures. That
+// happens in a rolling update of three pods: with one or two dead voters, three live ones tolerate no failure.
 func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
 	voters := countVoters(members)
 	seeds := 0
@@ -132,10 +131,15 @@ func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
 	if dead.MayVote {
 		seeds--
 	}
-	enoughSeeds := seeds >= max(p.Seeds, MinFaultTolerant)
-	enoughAlive := p.MinVoters > 0 && countLiveVoters(members) >= p.MinVoters
-	isReplaced := voters%2 == 0 && (enoughSeeds || enoughAlive)
-	return dead, ok && (voters > p.MaxVoters || isReplaced)
+	isEven := voters%2 == 0
+	switch {
+	case !ok || voters > p.MaxVoters:
+		return dead, ok
+	case p.MinVoters > 0: // new pods count, although they are not seeds yet
+		needsAllAlive := countLiveVoters(members) <= Majority(voters)
+		return dead, voters > p.MinVoters && (isEven || needsAllAlive)
+	}
+	return dead, isEven && seeds >= max(p.Seeds, MinFaultTolerant)
 }
 
 // Replaces reports whether the member id is involved in an unfinished replacement of a dead voter. A

@@ -114,7 +114,7 @@ func TestUnlistedMembersKeepThreeVotersAlive(t *testing.T) {
 		"aVD bV cV dV eV xU":  "",
 		"aV bV c xVU":         "+c -x",
 		"aVD xVU yVU zU":      "+z -a",
-		"aVD bVD cV dV eV xU": "",
+		"aVD bVD cV dV eV xU": "-a -b",
 	} {
 		if got := strings.Join(settle(t, policy, parseMembers(members)), " "); got != want {
 			t.Errorf("%s: the changes are %q, want %q", members, got, want)
