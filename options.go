@@ -218,7 +218,9 @@ func WithLogger(l *slog.Logger) Option {
 	})
 }
 
-// A Network provides the connections between nodes. Addresses have the form host:port.
+// A Network provides the connections between nodes. Addresses have the form host:port. If nothing listens
+// at an address, the error of Dial should wrap that of package net, or [syscall.ECONNREFUSED]: it tells the cluster
+// that a node has exited.
 type Network interface {
 	Listen(addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)

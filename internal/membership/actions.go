@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
@@ -135,7 +134,7 @@ func failedResponse(addr string, err error) lifecycle.Response {
 	foreign := new(foreignNodeError)
 	rejected := new(transport.RejectedError)
 	switch isRejected := errors.As(err, &rejected); {
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case errors.Is(err, transport.ErrRefused):
 		r.Outcome = lifecycle.Refused
 	case isRejected && rejected.Reason == transport.NotReady, errors.As(err, new(*rpc.RejectedError)):
 		r.Outcome = lifecycle.Restarting

@@ -14,8 +14,8 @@ import (
 // whole call, and Config.HandshakeTimeout bounds the handshake. The returned connection has no deadline.
 //
 // Dial returns a [*RejectedError] if the remote node rejects the connection, [ErrProtocol] if it is not an
-// imdgo node, and [net.ErrClosed] if the Port is closed. Any other error comes from the context, TLS or the
-// network.
+// imdgo node, [ErrRefused] if nothing listens at addr, and [net.ErrClosed] if the Port is closed. Any other error
+// comes from the context, TLS or the network.
 func (p *Port) Dial(parent context.Context, addr string, purpose Purpose,
 	self Incarnation) (net.Conn, ConnInfo, error) {
 	ctx, cancel := context.WithCancel(parent)
@@ -38,7 +38,7 @@ func (p *Port) connect(ctx context.Context, addr string, info ConnInfo) (*conn, 
 	nc, err := dialNetwork(ctx, p.cfg.Network, addr)
 	if err != nil {
 		p.recordHandshake(addr, nil) // no process is listening, so there is no handshake failure to report
-		return nil, info, err
+		return nil, info, classifyDialError(err)
 	}
 	c := p.track(nc)
 	if c == nil {

@@ -2,8 +2,10 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
+	"syscall"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/guard"
@@ -64,6 +66,26 @@ func (r ResolvingNetwork) Dial(ctx context.Context, addr string) (nc net.Conn, e
 	}
 	return nil, err
 }
+
+// ErrRefused is returned if a host refuses a connection, as it does when no process listens on the port.
+var ErrRefused = errors.New("transport: connection refused")
+
+// wsaeconnrefused is the error of a refused connection on Windows, where it does not match [syscall.ECONNREFUSED]. No
+// other system uses its number.
+const wsaeconnrefused = syscall.Errno(10061)
+
+// classifyDialError makes the error of a [Network] match [ErrRefused] if the connection was refused.
+func classifyDialError(err error) error {
+	if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, wsaeconnrefused) {
+		return refusedError{err}
+	}
+	return err
+}
+
+// refusedError keeps the text of the network's error, which names the refusal already.
+type refusedError struct{ error }
+
+func (e refusedError) Unwrap() []error { return []error{ErrRefused, e.error} }
 
 // dialNetwork dials addr on n, which may be the application's.
 func dialNetwork(ctx context.Context, n Network, addr string) (_ net.Conn, err error) {

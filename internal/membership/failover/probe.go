@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"syscall"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
@@ -148,7 +147,7 @@ func (d *Detector) ProbeLeader(ctx context.Context, g *group.Replica, q Probe) e
 		switch isLeader, err := d.cfg.Peers.IsLeader(ctx, addr, g.Number()); {
 		case err == nil && isLeader, errors.As(err, &rejectedErr) && rejectedErr.Code == rpc.Busy:
 			return ErrHasLeader
-		case err == nil, rejectedErr != nil, errors.Is(err, syscall.ECONNREFUSED): // the node is not leading
+		case err == nil, rejectedErr != nil, errors.Is(err, transport.ErrRefused): // the node is not leading
 			return nil
 		}
 		wait.Sleep(ctx, time.Millisecond)

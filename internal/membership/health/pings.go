@@ -6,7 +6,6 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -47,7 +46,7 @@ func call(ctx context.Context, pool Pool, id transport.NodeID, kind rpc.Kind, bo
 // or to none.
 func provesExit(err error) bool {
 	return errors.Is(err, errRestarted) || errors.Is(err, rpc.ErrWrongIncarnation) ||
-		errors.Is(err, syscall.ECONNREFUSED)
+		errors.Is(err, transport.ErrRefused)
 }
 
 // pinger measures the round-trip time to one member.

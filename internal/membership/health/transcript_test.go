@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -106,7 +105,7 @@ func (n *node) FramesReceived(addr string) (uint64, transport.Incarnation) {
 func (n *node) Identify(ctx context.Context, addr string) (transport.Incarnation, error) {
 	to, delay, killed := n.route(addr)
 	if killed {
-		return 0, syscall.ECONNREFUSED
+		return 0, transport.ErrRefused
 	}
 	wait.Sleep(ctx, delay)
 	time.Sleep(time.Microsecond) // so that no timeout coincides with a tick

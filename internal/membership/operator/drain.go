@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
@@ -180,7 +179,7 @@ func (op *Operator) checkDrainLockFree(ctx context.Context, t drainRecord) error
 		return nil
 	}
 	advice := "stop its process first"
-	if r, err := op.cfg.Peers.Status(ctx, addr); err != nil && !errors.Is(err, syscall.ECONNREFUSED) {
+	if r, err := op.cfg.Peers.Status(ctx, addr); err != nil && !errors.Is(err, transport.ErrRefused) {
 		advice = "it is unreachable, so remove it if its process has exited"
 	} else if err != nil || r.Incarnation != incarnation || !r.DrainRequested {
 		return nil

@@ -5,7 +5,6 @@ import (
 	"context"
 	"net"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -74,7 +73,7 @@ func (n *Net) dial(from transport.Incarnation, to string, transfer bool) (net.Co
 	defer n.mu.Unlock()
 	node := n.nodes[to]
 	if node == nil || n.down[to] {
-		return nil, 0, syscall.ECONNREFUSED
+		return nil, 0, transport.ErrRefused
 	}
 	near, far := net.Pipe()
 	n.conns = append(n.conns, near, far)

@@ -6,7 +6,6 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
@@ -64,7 +63,7 @@ func (n *network) dial(from transport.Incarnation, to string, transfer bool) (ne
 	defer n.mu.Unlock()
 	node := n.nodes[to]
 	if node == nil || node.ctx.Err() != nil {
-		return nil, 0, syscall.ECONNREFUSED
+		return nil, 0, transport.ErrRefused
 	}
 	a, b := net.Pipe()
 	near, far := &testConn{Conn: a, mute: &n.mute}, &testConn{Conn: b, mute: &n.mute}

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -274,7 +273,7 @@ func TestErrors(t *testing.T) {
 				return errors.Is(err, ErrWrongIncarnation)
 			}},
 			"no listener": {"c", Recipient{}, nil, func(err error) bool {
-				return errors.Is(err, syscall.ECONNREFUSED) && errors.Is(err, ErrUnreachable)
+				return errors.Is(err, transport.ErrRefused) && errors.Is(err, ErrUnreachable)
 			}},
 			"this node itself": {"a", Recipient{}, nil, func(err error) bool {
 				return errors.Is(err, ErrSelf)
