@@ -15,9 +15,10 @@ const (
 	renewalsPerLease = 4
 	// leaseRetryInterval is the delay after a failed renewal.
 	leaseRetryInterval = 50 * time.Millisecond
-	// coarseClockMargin is how much of a lease must be left for IsCurrent to trust the coarse (cached)
-	// clock. On an overloaded machine, that clock may be behind by almost this much.
-	coarseClockMargin = 500 * time.Millisecond
+	// maxPreciseLease is the longest lease for which IsCurrent always reads the system clock. When a paused process
+	// resumes, the coarse clock is behind by the whole pause until its next tick. A longer lease relies on that clock
+	// during its first half, so only a pause of more than the other half can break the bound.
+	maxPreciseLease = time.Minute
 )
 
 // readLease lets reads with bounded staleness proceed without waiting. The node requests read indexes in
@@ -50,8 +51,13 @@ func (r *Reads) IsCurrent(d time.Duration) bool {
 	if f == nil || f.resets != r.Resets() {
 		return false
 	}
-	now, ok := r.metadata.Clock.CoarseElapsed()
-	return (ok && now-f.Elapsed < d-coarseClockMargin) || since(r.clock, f.Moment) <= d
+	if d > maxPreciseLease {
+		now, ok := r.metadata.Clock.CoarseElapsed()
+		if ok && now-f.Elapsed < d/2 {
+			return true
+		}
+	}
+	return since(r.clock, f.Moment) <= d
 }
 
 // renewLeaseLoop renews the read lease periodically until ctx is done.

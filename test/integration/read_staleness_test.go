@@ -191,3 +191,10 @@ func TestGetOrLoadOfALinearizableMap(t *testing.T) {
 		}
 	}, imdgo.Linearizable)
 }
+
+func TestHitWithMaxStalenessDoesNotAllocate(t *testing.T) {
+	m := open[string, int](t, newSingleNode(t), "m", imdgo.MaxStaleness(time.Minute))
+	ok(t, m.Set(ctx, "k", 1))
+	wantResults(t, result(m.Get("k")), "1 true")
+	atMost(t, "allocations", testing.AllocsPerRun(10_000, func() { m.Get("k") }), 0)
+}

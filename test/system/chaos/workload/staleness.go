@@ -164,7 +164,7 @@ func maxLag(e *Event) (lag time.Duration, reason string, ok bool) {
 		return 0, "although it is linearizable", true
 	case e.Call.Timeout == finalTimeout:
 		return 0, "although no invalidation was pending", true
-	case strings.HasSuffix(e.Call.Map, call.BoundedRows) && !e.Result.Paused:
+	case strings.HasSuffix(e.Call.Map, call.BoundedRows):
 		return call.MaxStaleness + 1, "beyond MaxStaleness", true
 	}
 	return 0, "", false
