@@ -4,12 +4,14 @@
 //
 // Each node responds once that is true. The requests use the connections that replication uses, and concurrent
 // callers share them at both steps; see rounds. The leader alone decides which members to skip, so that an
-// unresponsive one delays the whole cluster only once; see follower.
+// unresponsive one delays the whole cluster only once; see follower. It does not wait for members that are
+// starting or closing, which it tells by their check-ins.
 package confirm
 
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/membership/health"
@@ -40,6 +42,7 @@ type Manager struct {
 	local      func() (Local, bool)
 	goroutines panics.Group
 	changed    wait.Signal // broadcast when the leader may have changed
+	started    atomic.Bool // see MarkStarted
 
 	mu     sync.Mutex // guards the fields below
 	term   *term      // nil if no leader is known
@@ -50,6 +53,10 @@ type Manager struct {
 func New(metadata *group.Group, local func() (Local, bool), fail func(error)) *Manager {
 	return &Manager{metadata: metadata, local: local, goroutines: panics.Group{Fail: fail}}
 }
+
+// MarkStarted must be called before this process sends its first check-in. Until then it serves no entries, and
+// confirms any index immediately. The leader asks only if a crashed predecessor had the same data directory.
+func (m *Manager) MarkStarted() { m.started.Store(true) }
 
 // Await waits until all connected members have applied what this node has applied. It gives up after a second, when ctx
 // is done, and in an outage.

@@ -80,6 +80,9 @@ func (s server) awaitAll(ctx context.Context, q *request, _ *response) error {
 
 // awaitApplied serves any sender, because a node that is joining does not know the members yet.
 func (s server) awaitApplied(ctx context.Context, q *request, _ *response) error {
+	if !s.manager.started.Load() {
+		return nil
+	}
 	applied := s.local.Replica.AwaitApplied(ctx, q.Index)
 	if !applied {
 		return errUnconfirmed

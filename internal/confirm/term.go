@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -60,7 +61,8 @@ func (t *term) runRound(index uint64) {
 	}
 }
 
-// awaitMembers waits on the leader until every member has applied index, or is skipped.
+// awaitMembers waits on the leader until every member that may serve has applied index, or is skipped. Any other
+// member serves no entries before it has applied its check-in, which follows index in the log.
 func (t *term) awaitMembers(ctx context.Context, index uint64) error {
 	applied := t.Replica.AwaitApplied(ctx, index) // first, so that no member is blamed for an index that does not exist
 	if !applied {
@@ -68,7 +70,7 @@ func (t *term) awaitMembers(ctx context.Context, index uint64) error {
 	}
 	t.Replica.Proposer.ExpediteCommit()
 	silent := t.Health.Silent()
-	followers := t.currentFollowers()
+	followers := t.servingFollowers()
 	for _, f := range followers {
 		if slices.Contains(silent, f.id) {
 			f.skip()
@@ -87,12 +89,13 @@ func (t *term) awaitMembers(ctx context.Context, index uint64) error {
 	return ctx.Err()
 }
 
-// currentFollowers returns all other members, including non-voters.
-func (t *term) currentFollowers() (all []*follower) {
+// servingFollowers returns the other members that may serve entries, including non-voters.
+func (t *term) servingFollowers() (all []*follower) {
+	coverage := t.metadata.State.Coverage()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, id := range t.Replica.Servers().IDs() {
-		if id == t.leader {
+		if id == t.leader || !mayServe(coverage, id) {
 			continue
 		}
 		if t.followers[id] == nil {
@@ -101,6 +104,13 @@ func (t *term) currentFollowers() (all []*follower) {
 		all = append(all, t.followers[id])
 	}
 	return all
+}
+
+// mayServe reports whether a member is checked in, or was until the leader gave it up. A removed member can be added
+// again under the same ID, and has then never stopped serving.
+func mayServe(c *fsm.Coverage, id transport.NodeID) bool {
+	isCheckedIn := slices.ContainsFunc(c.CheckIns, func(in fsm.CheckIn) bool { return in.Member == string(id) })
+	return isCheckedIn || slices.ContainsFunc(c.Gaps, func(g fsm.Gap) bool { return g.Process.Member == string(id) })
 }
 
 // dropRemoved stops waiting for former members, which receive no more entries.

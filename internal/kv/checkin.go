@@ -16,6 +16,9 @@ import (
 // checkInRetryInterval is the delay before WaitReady repeats a check-in that has failed.
 const checkInRetryInterval = 25 * time.Millisecond
 
+// maxCheckInWait is how long a call that has succeeded on a starting node waits for the node's check-in.
+const maxCheckInWait = time.Second
+
 var errNotCheckedIn = errors.New("node has not checked in with its cluster yet")
 
 func (s *Store) startCheckIns() {
@@ -51,6 +54,40 @@ func (s *Store) CheckIn(ctx context.Context) error {
 		return nil
 	}
 	return s.checkIns.CheckIn(ctx)
+}
+
+// ensureServing follows a write, or a read that has waited for the leader, because Get must reflect what their caller
+// has seen. So a starting node checks in now. If that fails, it serves anyway, but is not readable.
+func (s *Store) ensureServing(ctx context.Context) {
+	if s.node.IsServing() {
+		return
+	}
+	defer s.node.StartServing(s.node.Process())
+	ctx, cancel := context.WithTimeout(forward.WithOptional(ctx, false), maxCheckInWait)
+	defer cancel()
+	if _, known := s.node.AwaitTime(ctx); known {
+		_ = s.CheckIn(ctx) // the client retries it
+	}
+}
+
+// checkServing returns nil if Get finds the cluster's entries.
+func (s *Store) checkServing() error {
+	if !s.node.IsServing() {
+		return errNotCheckedIn
+	}
+	return s.node.Readiness.Readable()
+}
+
+// checkOut checks this process out. A failure loses nothing, so it is not an error of Close.
+func (s *Store) checkOut(ctx context.Context) {
+	if s.checkIns == nil {
+		return
+	}
+	s.node.StopServing()
+	if err := s.node.WhileQuorumPossible(ctx, s.checkIns.CheckOut); err != nil {
+		s.Log.Warn("closing without a check-out; the cluster may treat this as a crash, and reload the keys in use",
+			"event", "check_out_failed", "error", err)
+	}
 }
 
 // ApplyCheckIns waits until the check-ins that all nodes have made so far count on this one, if it reaches a leader.

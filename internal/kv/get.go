@@ -51,7 +51,7 @@ func (r *reader) UseForLoads() {
 }
 
 // isRestricted reports whether [Map.mayReadLocally] can be false for any key.
-func (r *reader) isRestricted() bool { return r.bounded || r.pending.IsActive() }
+func (r *reader) isRestricted() bool { return r.bounded || r.pending.IsActive() || !r.node.IsServing() }
 
 // miss counts a miss, and returns false.
 func (r *reader) miss() bool {

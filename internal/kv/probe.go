@@ -63,7 +63,14 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	if m.IsReplicated() {
-		if _, err := m.Store.node.Reads.Await(ctx, m.guarantee); err != nil {
+		g := m.guarantee
+		if !m.Store.node.IsServing() { // invalidations do not wait for this node
+			if _, hasJoined := m.Store.node.Time(); !hasJoined && m.isEventual() {
+				return true
+			}
+			g = node.Guarantee{Linearizable: true}
+		}
+		if _, err := m.Store.node.Reads.Await(ctx, g); err != nil {
 			return false
 		}
 		for _, i := range remote {

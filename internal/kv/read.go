@@ -54,10 +54,18 @@ func (m *Map) read(ctx context.Context, key Key, opts ReadOptions) (h Hit, err e
 		return h, staleIfBounded(g, err)
 	}
 	h.Shard, err = m.shardOf(ctx, key)
-	if err == nil {
-		h.Entry, err = h.Shard.lookup(ctx, key.Encoded, g)
+	if err != nil {
+		return h, staleIfBounded(g, err)
 	}
-	return h, staleIfBounded(g, err)
+	isEventual := g == node.Guarantee{}
+	if m.IsReplicated() && isEventual && !m.Store.node.IsServing() {
+		return h, m.Store.Err()
+	}
+	h.Entry, err = h.Shard.lookup(ctx, key.Encoded, g)
+	if m.IsReplicated() && !isEventual && err == nil {
+		m.Store.ensureServing(ctx)
+	}
+	return h, staleIfBounded(g, m.Store.orClosed(err))
 }
 
 // readLocally returns the entry under key if this node holds it, and can provide the map's consistency without
@@ -125,9 +133,12 @@ func (m *Map) remaining(e *group.Entry) (time.Duration, bool) {
 // mayReadLocally reports whether a local read may return the entry under key.
 func (m *Map) mayReadLocally(key string) bool { return m.isCurrent() && !m.local.Hides(key) }
 
-// isCurrent reports whether the local replica of a replicated map is recent enough for the map's
+// isCurrent reports whether this node serves its replica of a replicated map, and that is recent enough for the map's
 // MaxStaleness.
 func (m *Map) isCurrent() bool {
+	if !m.Store.node.IsServing() {
+		return false
+	}
 	return !m.guarantee.Bounded || m.Store.node.Reads.IsCurrent(m.guarantee.Staleness)
 }
 

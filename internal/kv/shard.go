@@ -100,6 +100,9 @@ func (s *Shard) submit(ctx context.Context, size int, encode forward.Encode) (co
 	if err != nil {
 		return command.Result{}, err
 	}
+	if s.at.IsMetadata() && outcome.Timestamp != 0 {
+		s.Store.ensureServing(ctx)
+	}
 	switch outcome.Code {
 	case command.MapMismatch:
 		known, _ := s.Table.Kind()

@@ -42,6 +42,8 @@ type Store struct {
 	updates  updates
 	renewals renewals
 
+	checkOutOnce sync.Once // a second Close must not stop the node during the check-out
+
 	// Start sets the fields below.
 	node          *node.Node
 	registry      *registry.Client
@@ -89,13 +91,15 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 		LogLimiter: &s.LogLimiter,
 	})
 	n.MetadataState().Local.OnShrink(s.invalidations.Shrink)
-	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: n.Readiness.Readable,
+	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.checkServing,
 		IsExpired: n.Expired, Fail: s.Fail}
 	s.registry = registry.NewClient(n, &registryReplicas{n}, n.MetadataState().Registry, s.Log, &s.LogLimiter)
 	s.Go(func() { s.registry.Run(s.closing) })
 	s.watermarks = &checkin.Watermarks{Node: n, Closing: s.closing, Go: s.Go}
 	if cfg.Listener != nil || cfg.DataDir != "" { // otherwise the entries do not outlive their only writer
 		s.startCheckIns()
+	} else {
+		n.StartServing(n.Process())
 	}
 	return n, nil
 }
@@ -115,7 +119,16 @@ func (s *Store) WaitReady(ctx context.Context) (err error) {
 	}
 	ctx, cancel := s.WithTimeout(ctx)
 	defer cancel()
-	return errs.Wrap("waiting for readiness", "", s.awaitReady(ctx))
+	return errs.Wrap("waiting for readiness", "", s.orClosed(s.awaitReady(ctx)))
+}
+
+// orClosed replaces the error of a read with ErrClosed if the cache has closed meanwhile. Close ends such a read only
+// after the check-out, so it may fail for another reason first.
+func (s *Store) orClosed(err error) error {
+	if err != nil && s.closed.Load() && !errors.Is(err, errs.ErrClosed) {
+		return errs.ErrClosed
+	}
+	return err
 }
 
 // Readable returns nil if this node can serve local reads; see [node.Readiness.Serviceable].
@@ -137,31 +150,45 @@ func (s *Store) Readable() (err error) {
 // and the age of the oldest.
 func (s *Store) PendingInvalidations() (n int, age time.Duration) { return s.invalidations.Pending() }
 
-// FlushInvalidations makes Invalidate fail from now on, and waits until the pending removals are
-// applied; see [invalidation.Queue.Flush]. If none is lost, it checks this process out.
-func (s *Store) FlushInvalidations(ctx context.Context) error {
-	s.Observer.QueueInvalidations()
-	err := s.invalidations.Flush(ctx)
-	if err == nil && s.checkIns != nil {
-		s.checkIns.CheckOut(ctx)
+// DiscardInvalidations keeps Close from waiting for pending invalidations, and from checking out.
+func (s *Store) DiscardInvalidations() {
+	if s.checkIns != nil {
+		s.checkIns.Stop()
 	}
-	if err == nil && s.numWaiting.Load() > 0 { // stopping the node would end their wait early
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	s.Observer.QueueInvalidations()
+	_ = s.invalidations.Flush(ctx) // the error is kept, and Close returns it
+}
+
+// beginClose waits until the pending invalidations are applied, and marks the store as closed. If none is lost, it
+// checks this process out. All of that shares one timeout.
+func (s *Store) beginClose(ctx context.Context) (wasClosed bool, lost error) {
+	ctx, cancel := context.WithTimeout(ctx, s.Config.Timeout)
+	defer cancel()
+	s.Observer.QueueInvalidations()
+	lost = s.invalidations.Flush(ctx)
+	wasClosed = s.closed.Swap(true)
+	if lost != nil {
+		return wasClosed, lost
+	}
+	s.checkOutOnce.Do(func() { s.checkOut(ctx) })
+	if s.numWaiting.Load() > 0 { // stopping the node would end their wait early
 		s.node.Confirmations.Await(ctx)
 	}
-	return err
+	return wasClosed, nil
 }
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.
 func (s *Store) Close(stopObservers func()) error {
-	lost := s.FlushInvalidations(context.Background())
-	s.closed.Store(true)
+	_, lost := s.beginClose(context.Background())
 	return errs.Wrap("closing", "", errors.Join(lost, s.shutDown(stopObservers, s.node.Close)))
 }
 
 // Leave is like Close, but also removes the node from its cluster.
 func (s *Store) Leave(ctx context.Context, stopObservers func()) error {
-	lost := s.FlushInvalidations(ctx)
-	if s.closed.Swap(true) {
+	wasClosed, lost := s.beginClose(ctx)
+	if wasClosed {
 		return errs.Wrap("leaving", "", errs.ErrClosed)
 	}
 	err := s.shutDown(stopObservers, func() error { return s.node.Leave(ctx) })

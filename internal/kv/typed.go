@@ -127,7 +127,7 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 		k = t.keys.EncodeIn(new(value.KeyBuffer), key)
 	}
 
-	// 1. Miss if an invalidation is pending, or the replica is too stale.
+	// 1. Miss if an invalidation is pending, or the replica may be too stale.
 	if t.isRestricted() && !t.m.mayReadLocally(k) {
 		return t.miss()
 	}

@@ -103,7 +103,11 @@ func (m *Manager) History(from, to time.Time, step time.Duration) []history.Seri
 // Recover forms a new cluster from the reachable members after a loss of quorum.
 func (m *Manager) Recover(ctx context.Context) (err error) {
 	defer errs.Catch(m.store.Fail, &err)
-	return errs.Wrap("recovering the cluster", "", m.node.Recover(ctx))
+	if err := m.node.Recover(ctx); err != nil {
+		return errs.Wrap("recovering the cluster", "", err)
+	}
+	_ = m.store.CheckIn(ctx) // makes the node readable under its new ID; a failure is retried in the background
+	return nil
 }
 
 // TransferLeadership makes another node the leader.
@@ -149,11 +153,7 @@ func (m *Manager) Configure(ctx context.Context, name string, opts kv.MapOptions
 }
 
 // DiscardInvalidations keeps Close from waiting for pending invalidations, to simulate a crash.
-func (m *Manager) DiscardInvalidations() {
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel()
-	_ = m.store.FlushInvalidations(ctx) // the error is kept, and Close returns it
-}
+func (m *Manager) DiscardInvalidations() { m.store.DiscardInvalidations() }
 
 // CatchUpWithClock makes running nodes check in after a test has advanced their clocks, which would otherwise put their
 // entries in doubt until the next tick. It gives up on nodes that do not respond, whose entries are rightly in doubt.

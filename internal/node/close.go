@@ -10,8 +10,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/membership"
+	"github.com/inelpandzic/imdgo/internal/membership/quorum"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/partition"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -27,6 +29,8 @@ const (
 	leaveTimeout = time.Second
 	// maxLeaveTimeout bounds those renewals.
 	maxLeaveTimeout = 10 * time.Second
+	// exitPollInterval is how often WhileQuorumPossible checks whether the voters have exited.
+	exitPollInterval = 100 * time.Millisecond
 )
 
 // closeState holds the state of a node's shutdown.
@@ -78,6 +82,47 @@ func (n *Node) Close() error {
 		}
 	})
 	return n.closing.err
+}
+
+// WhileQuorumPossible calls write with a context whose writes wait for a leader, even if the voters fall silent for
+// seconds. They do not wait if the quorum is lost already, and the context is canceled once too many voters have
+// exited.
+func (n *Node) WhileQuorumPossible(ctx context.Context, write func(context.Context) error) error {
+	if n.quorumLost() {
+		return write(ctx)
+	}
+	watchdog := panics.Group{Fail: n.fail}
+	defer watchdog.CatchAndWait()
+	ctx, cancel := context.WithCancelCause(forward.WaitForLeader(ctx))
+	defer cancel(nil)
+	watchdog.Go(func() {
+		wait.Sleep(ctx, exitPollInterval)
+		for ctx.Err() == nil && !n.hasQuorumExited(ctx) {
+			wait.Sleep(ctx, exitPollInterval)
+		}
+		cancel(errs.ErrQuorumLost)
+	})
+	err := write(ctx)
+	if err != nil && errors.Is(context.Cause(ctx), errs.ErrQuorumLost) {
+		return errs.ErrQuorumLost
+	}
+	return err
+}
+
+// hasQuorumExited reports whether the voters that may still be running are too few for a quorum.
+func (n *Node) hasQuorumExited(ctx context.Context) bool {
+	m := n.member.Load()
+	if m == nil {
+		return false
+	}
+	voters := m.Metadata().Servers().Voters()
+	running := 0
+	for _, id := range voters {
+		if id == m.Metadata().ID() || !m.Health.HasExited(ctx, id) {
+			running++
+		}
+	}
+	return running < quorum.Majority(len(voters))
 }
 
 // prepareShutdown leaves the cluster, or transfers the leadership. It returns an error if the last replica

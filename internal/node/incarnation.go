@@ -151,6 +151,7 @@ func (n *Node) restart(reason error) (*membership.Member, error) {
 		n.Readiness.abandoned.Store(m.HasAbandoned() && m.CheckInService() == nil)
 	}
 	n.stopIncarnation()
+	n.serving.suspend()
 	n.process.Replaced.Clear() // a cluster that this node bootstraps replaces none, and one that it joins tells it
 	n.metadata.Writes.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
 	n.partitions.Restart(fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, reason))
@@ -244,6 +245,7 @@ func (n *Node) newPool(id *group.Identity) *rpc.Pool {
 func (n *Node) onConnectivityChange() {
 	n.partitions.Wake()
 	n.Confirmations.Update()
+	n.connectivityChanged.Broadcast()
 	m := n.member.Load()
 	if m == nil {
 		return

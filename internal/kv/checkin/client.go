@@ -32,10 +32,8 @@ const (
 	checkInTimeout = 10 * time.Second
 	// tick is how often a process looks whether a check-in is due.
 	tick = time.Second
-	// firstTick replaces tick just after the start, because the node is not ready before its first check-in.
+	// firstTick replaces tick just after a start or a rejoin, because the node is not ready before its check-in.
 	firstTick = 25 * time.Millisecond
-	// checkOutTimeout bounds the delay that a check-out adds to Close.
-	checkOutTimeout = time.Second
 )
 
 // Node is this process's member of the metadata group.
@@ -56,6 +54,11 @@ type Node interface {
 	Time() (int64, bool)
 	// Outage returns a nonzero number while the metadata group has no reachable leader.
 	Outage() uint64
+	// PrepareCheckIn is called before the first check-in under an identity, and StartServing after it.
+	PrepareCheckIn(context.Context) error
+	StartServing(command.Process)
+	// AwaitChange sleeps for d, or until a first check-in may have become possible.
+	AwaitChange(ctx context.Context, d time.Duration)
 }
 
 // Queue holds the invalidations of this process.
@@ -78,7 +81,7 @@ type Client struct {
 
 	running   context.Context // canceled by the check-out
 	stop      context.CancelFunc
-	checkedIn atomic.Bool // a check-in has succeeded
+	checkedIn atomic.Pointer[command.Process] // the identity in the last check-in that succeeded, or nil
 
 	turn           wait.Mutex // held during a check-in; guards the fields below
 	attempted      bool       // a check-in may be in the log
@@ -96,7 +99,9 @@ func NewClient(closing context.Context, n Node, q Queue, log hclog.Logger) *Clie
 
 // Run checks in periodically, until the client stops. It calls onTick about once a second.
 func (c *Client) Run(onTick func()) {
-	for start := time.Now(); c.running.Err() == nil; {
+	start := time.Now() // of the wait for a first check-in
+	var nextTick time.Time
+	for c.running.Err() == nil {
 		if c.node.Outage() == 0 {
 			if err := c.CheckIn(c.running); err != nil && !errors.Is(err, errNotJoined) {
 				c.log.Debug("failed to check in; retrying", "error", err)
@@ -104,12 +109,16 @@ func (c *Client) Run(onTick func()) {
 		}
 		delay := wait.UntilNextTick(tick)
 		if c.HasCheckedIn() {
-			onTick()
+			start = time.Now()
+			if !start.Before(nextTick) {
+				onTick()
+				nextTick = start.Add(tick / 2)
+			}
 			delay = min(delay, c.untilNextInterval())
 		} else {
 			delay = min(delay, max(time.Since(start)/50, firstTick))
 		}
-		wait.Sleep(c.running, delay)
+		c.node.AwaitChange(c.running, delay)
 	}
 }
 
@@ -120,8 +129,14 @@ func (c *Client) untilNextInterval() time.Duration {
 	return max(interval-time.Duration(now)%interval, time.Millisecond)
 }
 
-// HasCheckedIn reports whether the cluster has learned of this process, so that it would notice its crash.
-func (c *Client) HasCheckedIn() bool { return c.checkedIn.Load() }
+// HasCheckedIn reports whether the cluster has learned of this process under its current identity, so that it would
+// notice its crash, and invalidations wait for it.
+func (c *Client) HasCheckedIn() bool { return c.hasCheckedInAs(c.node.Process()) }
+
+func (c *Client) hasCheckedInAs(p command.Process) bool {
+	last := c.checkedIn.Load()
+	return last != nil && *last == p
+}
 
 // CheckIn checks in, if that is due. It does nothing once the client has stopped.
 func (c *Client) CheckIn(ctx context.Context) error {
@@ -141,7 +156,8 @@ func (c *Client) checkIn(ctx context.Context) error {
 		return err
 	}
 	recorded, ok := c.node.Coverage().CheckInOf(claim.Origin)
-	isRecorded := ok && recorded.Process == claim.Process && c.cluster == claim.Cluster
+	isFirst := !c.hasCheckedInAs(claim.Process)
+	isRecorded := !isFirst && ok && recorded.Process == claim.Process && c.cluster == claim.Cluster
 	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {
 		return nil
 	}
@@ -150,17 +166,23 @@ func (c *Client) checkIn(ctx context.Context) error {
 	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {
 		return nil
 	}
+	if isFirst {
+		if err := c.node.PrepareCheckIn(ctx); err != nil {
+			return fmt.Errorf("checking in: %w", err)
+		}
+	}
 	c.attempted = true
 	if err := c.submitClaim(ctx, claim); err != nil {
 		return err
 	}
-	if !c.HasCheckedIn() {
+	if c.checkedIn.Load() == nil {
 		if err := c.reportPredecessors(ctx); err != nil {
 			return err
 		}
 	}
 	c.cluster = claim.Cluster
-	c.checkedIn.Store(true)
+	c.node.StartServing(claim.Process)
+	c.checkedIn.Store(&claim.Process)
 	return nil
 }
 
@@ -181,29 +203,27 @@ func (c *Client) reportPredecessors(ctx context.Context) error {
 // isLaterInterval reports whether t lies in a later interval than previous.
 func isLaterInterval(t, previous int64) bool { return t/int64(interval) > previous/int64(interval) }
 
+// Stop stops the client without a check-out, as a crash does.
+func (c *Client) Stop() { c.stop() }
+
 // CheckOut stops the client, and tells the cluster that this process has lost no invalidation. None may be pending, or
-// be made afterwards. A failure only causes reloads, so CheckOut does not wait during an outage.
-func (c *Client) CheckOut(ctx context.Context) {
+// be made afterwards. It does nothing if the client has stopped.
+func (c *Client) CheckOut(ctx context.Context) error {
 	if c.running.Err() != nil {
-		return
+		return nil
 	}
 	c.stop()
-	if ctx.Err() != nil || c.node.Outage() != 0 {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, checkOutTimeout)
-	defer cancel()
-	err := c.inTurn(ctx, func() error {
+	return c.inTurn(ctx, func() error {
+		if !c.attempted {
+			return nil
+		}
 		claim, err := c.newClaim()
-		if err != nil || !c.attempted {
+		if err != nil {
 			return err
 		}
 		claim.Final = true
 		return c.submitClaim(ctx, claim)
 	})
-	if err != nil {
-		c.log.Debug("failed to check out", "error", err)
-	}
 }
 
 func (c *Client) inTurn(ctx context.Context, f func() error) error {

@@ -51,7 +51,9 @@ func TestLossIsReportedOnceBeforeTheNextClaim(t *testing.T) {
 				advance(tick)
 				n.locked(func() { cause(n) })
 				if closes {
-					c.CheckOut(t.Context())
+					if err := c.CheckOut(t.Context()); err != nil {
+						t.Error(err)
+					}
 				}
 				advance(time.Minute)
 				if gaps := n.Coverage().Gaps; len(gaps) != 1 || gaps[0].Loss != loss || gaps[0].Start != checkedIn {
@@ -63,25 +65,30 @@ func TestLossIsReportedOnceBeforeTheNextClaim(t *testing.T) {
 }
 
 func TestCheckOut(t *testing.T) {
+	const timeout = 10 * time.Second
 	for name, test := range map[string]struct {
-		fault    func(*fakeNode, context.CancelFunc)
+		fault    func(*fakeNode)
 		takes    time.Duration
 		checkIns int
 	}{
-		"healthy":     {func(*fakeNode, context.CancelFunc) {}, 0, 0},
-		"an outage":   {func(n *fakeNode, _ context.CancelFunc) { n.outage = 1 }, 0, 1},
-		"no response": {func(n *fakeNode, _ context.CancelFunc) { n.delay = time.Hour }, checkOutTimeout, 1},
-		"canceled":    {func(_ *fakeNode, cancel context.CancelFunc) { cancel() }, 0, 1},
+		"healthy":        {func(*fakeNode) {}, 0, 0},
+		"a short outage": {func(n *fakeNode) { n.outage, n.delay = 1, 3*time.Second }, 3 * time.Second, 0},
+		"no response":    {func(n *fakeNode) { n.delay = time.Hour }, timeout, 1},
+		"no cluster":     {func(n *fakeNode) { n.cluster = 0 }, 0, 1},
 	} {
 		run(t, func(t *testing.T, n *fakeNode, c *Client) {
-			ctx, cancel := context.WithCancel(t.Context())
-			defer cancel()
-			n.locked(func() { test.fault(n, cancel) })
+			n.locked(func() { test.fault(n) })
 			advance(interval + tick) // a check-in may be under way
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
 			start := time.Now()
-			c.CheckOut(ctx)
+			if err := c.CheckOut(ctx); (err == nil) != (test.checkIns == 0) {
+				t.Errorf("%s: CheckOut = %v", name, err)
+			}
 			took := time.Since(start)
-			c.CheckOut(t.Context()) // only the first call counts
+			if err := c.CheckOut(t.Context()); err != nil { // only the first call counts
+				t.Error(err)
+			}
 			advance(time.Minute)
 			if err := c.CheckIn(t.Context()); err != nil {
 				t.Error(err)

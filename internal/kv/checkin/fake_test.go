@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // A fakeNode is a [Node] and a [Queue] that applies operations to a state machine of its own.
@@ -90,7 +91,11 @@ func (n *fakeNode) Time() (int64, bool)      { return int64(time.Since(n.start))
 func (n *fakeNode) Outage() uint64           { return read(n, &n.outage) }
 func (n *fakeNode) Dropped() uint64          { return read(n, &n.dropped) }
 
-func (n *fakeNode) IsPredecessor(command.Process) bool { return false }
+func (n *fakeNode) IsPredecessor(command.Process) bool   { return false }
+func (n *fakeNode) PrepareCheckIn(context.Context) error { return nil }
+func (n *fakeNode) StartServing(command.Process)         {}
+
+func (n *fakeNode) AwaitChange(ctx context.Context, d time.Duration) { wait.Sleep(ctx, d) }
 
 func (n *fakeNode) Pending() (int, time.Duration) {
 	if at := read(n, &n.oldestAt); !at.IsZero() {

@@ -1,0 +1,68 @@
+package node
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+// servingState tells whether eventual lookups may use the local replica. Invalidations wait only for members that are
+// checked in, so a node serves from its check-in until it discards its state or checks out.
+type servingState struct {
+	active atomic.Bool // written with mu held
+
+	mu     sync.Mutex
+	closed bool
+}
+
+// suspend ends the serving until the next incarnation has checked in. The previous one must have stopped.
+func (s *servingState) suspend() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.active.Store(false)
+}
+
+// IsServing reports whether eventual lookups of replicated maps may return local entries.
+func (n *Node) IsServing() bool { return n.serving.active.Load() }
+
+// StartServing makes [Node.IsServing] true, unless the node has taken another identity than p, or is closing.
+func (n *Node) StartServing(p command.Process) {
+	s := &n.serving
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.closed && p == n.Process() {
+		s.active.Store(true)
+	}
+}
+
+// StopServing makes [Node.IsServing] false permanently.
+func (n *Node) StopServing() {
+	s := &n.serving
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	s.active.Store(false)
+}
+
+// PrepareCheckIn must precede the first check-in of each incarnation. It catches up, because invalidations wait for
+// this node as soon as that check-in is committed.
+func (n *Node) PrepareCheckIn(ctx context.Context) error {
+	if err := n.Reads.Barrier(ctx); err != nil {
+		return err
+	}
+	n.Confirmations.MarkStarted()
+	return nil
+}
+
+// AwaitChange sleeps for d, or until the node learns the cluster time or its leader may have changed.
+func (n *Node) AwaitChange(ctx context.Context, d time.Duration) {
+	select {
+	case <-n.metadata.Clock.NextKnown():
+	case <-n.connectivityChanged.Next():
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}
