@@ -105,3 +105,12 @@ func (c *Cluster) markStopped(name string) *Node {
 	}
 	return n
 }
+
+// stopClosed stops the nodes whose caches the test has closed itself. They hold no replica to compare.
+func (c *Cluster) stopClosed() {
+	for _, n := range c.Nodes() {
+		if manage.Of(n.Cache).IsClosed() {
+			c.Stop(n.Name)
+		}
+	}
+}

@@ -80,6 +80,7 @@ func (c *Cluster) Start(name string, opts ...imdgo.Option) *Node {
 // cleanup checks convergence and shuts the cluster down when the test finishes.
 func (c *Cluster) cleanup() {
 	c.Heal()
+	c.stopClosed()
 	if !c.t.Failed() {
 		c.checkReplicas()
 	}

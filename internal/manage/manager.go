@@ -152,6 +152,9 @@ func (m *Manager) Configure(ctx context.Context, name string, opts kv.MapOptions
 	return errs.Wrap(op, name, m.store.Configure(forward.WaitForLeader(ctx), name, opts.Declare))
 }
 
+// IsClosed reports whether the program has closed the cache. A failure of the node does not count.
+func (m *Manager) IsClosed() bool { return m.store.IsClosed() }
+
 // DiscardInvalidations keeps Close from waiting for pending invalidations, to simulate a crash.
 func (m *Manager) DiscardInvalidations() { m.store.DiscardInvalidations() }
 

@@ -37,7 +37,7 @@ func TestCloseChecksOutDuringAStall(t *testing.T) {
 						c.Isolate(leaving.Name)
 						time.AfterFunc(stall, c.Heal)
 						time.Sleep(closeAfter)
-						c.Stop(leaving.Name)
+						ok(t, leaving.Cache.Close())
 						time.Sleep(time.Minute)
 						wantResults(t, result(m.GetOrLoad(ctx, "k", loadValue(2))), "1 <nil>")
 						atMost(t, "warnings", log.count("check_out_failed"), 0)
