@@ -317,8 +317,8 @@ func ExampleCache_Close() {
 	// true
 }
 
-// A server closes its cache on SIGINT and SIGTERM, once the open requests have finished. It returns from
-// the function that deferred Close, because log.Fatal and os.Exit would skip the call.
+// A server closes its cache on SIGINT and SIGTERM, once the open requests have finished. If they do not
+// finish in time, it exits without Close.
 func ExampleCache_Close_server() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -334,10 +334,10 @@ func ExampleCache_Close_server() {
 		stop()
 	}()
 	<-ctx.Done()
-	drain, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	drain, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if err := server.Shutdown(drain); err != nil {
-		log.Print(err)
+		log.Fatal("draining requests: ", err) // skips Close, because a request may still commit
 	}
 }
 

@@ -21,16 +21,21 @@ var (
 	drainPattern  = regexp.MustCompile(`\.(Shutdown\w*|GracefulStop)\(`)
 	closePattern  = regexp.MustCompile(`defer .*\b(cache|store)\.Close\(\)`)
 	exitPattern   = regexp.MustCompile(`log\.Fatal|os\.Exit`)
+
+	// shutdownPattern matches a drain that can fail, and checkedShutdownPattern one that exits if it does.
+	shutdownPattern        = regexp.MustCompile(`\.Shutdown\w*\(`)
+	checkedShutdownPattern = regexp.MustCompile(`\.Shutdown\w*\(\w*\); err != nil \{[^}]*(log\.Fatal|os\.Exit)`)
 )
 
-// shutdownMistake returns the reason why code could exit without closing its cache, or "". Code that neither serves
-// requests nor joins a cluster has no other instances that would have to reload their keys.
+// shutdownMistake returns the reason why code could exit without closing its cache, or close it while requests are
+// running, or "". Code that neither serves requests nor joins a cluster affects no other instances.
 func shutdownMistake(code string) string {
 	code = commentPattern.ReplaceAllString(code, "")
 	listens := listenPattern.MatchString(code)
 	joins := strings.Contains(code, "WithMembers(")
 	isProgram := strings.Contains(code, "func main()")
 	isServer := listens || joins && isProgram
+	rest := checkedShutdownPattern.ReplaceAllString(code, "")
 	switch {
 	case isServer && !closePattern.MatchString(code):
 		return "does not defer cache.Close"
@@ -38,7 +43,9 @@ func shutdownMistake(code string) string {
 		return "does not catch SIGINT and SIGTERM"
 	case listens && !drainPattern.MatchString(code):
 		return "does not wait for its requests with Shutdown"
-	case (listens || joins) && exitsBeforeClose(code):
+	case listens && shutdownPattern.MatchString(rest):
+		return "calls Close after a failed Shutdown"
+	case (listens || joins) && exitsBeforeClose(rest):
 		return "skips Close with log.Fatal or os.Exit"
 	}
 	return ""
@@ -132,7 +139,7 @@ func TestShutdownMistakesAreFound(t *testing.T) {
 		closes  = "defer cache.Close()\n"
 		catches = "signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)\n"
 		serves  = "go server.ListenAndServe()\n"
-		drains  = "server.Shutdown(ctx)\n"
+		drains  = "if err := server.Shutdown(ctx); err != nil {\nlog.Fatal(err)\n}\n"
 		correct = closes + catches + serves + drains
 	)
 	for _, test := range []struct{ code, want string }{
@@ -145,6 +152,8 @@ func TestShutdownMistakesAreFound(t *testing.T) {
 		{closes + `app.Listen(":8080")`, "does not catch"},
 		{"func main() {\nimdgo.New(imdgo.WithMembers(members...))\n" + closes, "does not catch"},
 		{closes + catches + serves, "does not wait"},
+		{closes + catches + serves + "return server.Shutdown(ctx)", "calls Close"},
+		{strings.Replace(correct, "log.Fatal", "log.Print", 1), "calls Close"},
 		{correct + "os.Exit(1)", "skips Close"},
 		{correct + "\nfunc check(err error) { log.Fatal(err) }", "skips Close"},
 	} {
