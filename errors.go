@@ -26,6 +26,7 @@ var (
 	ErrClosed = errs.ErrClosed
 	// ErrNoLeader is returned when this node did not find a leader in time. Writes, and reads that
 	// need a leader, return it immediately while the quorum is lost; see [Stats].QuorumLost.
+	// [Cache.WaitReady] does not return it if the other nodes have a leader, or reject this one.
 	ErrNoLeader = errs.ErrNoLeader
 	// ErrTimeout is returned when an operation timed out, or its context was canceled.
 	ErrTimeout = errs.ErrTimeout

@@ -796,7 +796,7 @@ func ExampleWithClusterName() {
 
 	ctx, cancel := context.WithTimeout(context.Background(), 100*time.Millisecond)
 	defer cancel()
-	fmt.Println(errors.Is(staging.WaitReady(ctx), imdgo.ErrNoLeader))
+	fmt.Println(errors.Is(staging.WaitReady(ctx), imdgo.ErrTimeout))
 	// Output: true
 }
 

@@ -77,7 +77,9 @@ func (d *driver) reportSearch(a lifecycle.Searching) {
 // pollSeeds polls the seeds and the addresses in also. It returns the seeds' addresses too.
 func (d *driver) pollSeeds(ctx context.Context, also []string) ([]string, pollResult) {
 	seeds := d.cfg.Seeds.Addresses(ctx, minLookupInterval)
-	return seeds, d.peers.poll(ctx, slices.Concat(seeds, also))
+	p := d.peers.poll(ctx, slices.Concat(seeds, also))
+	d.cfg.Process.updateObstacle(d.metadata.Incarnation, seeds, p)
+	return seeds, p
 }
 
 func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
@@ -265,6 +267,7 @@ func (d *driver) reportRejection(leader, reason string) {
 // sync reports whether this node has the state and the time. It then no longer needs a newer release's data.
 func (d *driver) sync(ctx context.Context, leader transport.NodeID) bool {
 	d.clearLostQuorum()
+	d.cfg.Process.setObstacle(nil)
 	if !d.peers.ensureState(ctx, d.metadata, leader.Name()) || !d.clock.Await(ctx, leader) {
 		return false
 	}

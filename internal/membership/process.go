@@ -29,6 +29,8 @@ type Process struct {
 	duplicates          duplicateState
 	highestVersion      atomic.Uint64 // highest cache entry version that another node reported
 	minVersion          atomic.Uint64 // lower bound for the next cache entry version; 0 before any recovery
+
+	obstacle atomic.Pointer[joinObstacle] // see [Member.JoinObstacle]; nil before the first poll
 }
 
 // observeVersion records the highest cache entry version that another node reported.

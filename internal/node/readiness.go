@@ -97,11 +97,8 @@ func (r *Readiness) awaitReady(ctx context.Context, check func(*membership.Membe
 	start := time.Now()
 	for reason := errCatchingUp; ; {
 		err := r.reads.catchUp(ctx)
-		if errors.Is(err, errs.ErrTimeout) && reason != errCatchingUp {
-			err = fmt.Errorf("%w: %v", err, reason)
-		}
 		if err != nil {
-			return r.explainNotReady(err)
+			return r.waitError(ctx, err, reason)
 		}
 		if m := r.member.Load(); m != nil && r.Readable() == nil { // otherwise a new incarnation is about to start
 			err = check(m, ctx)
@@ -115,7 +112,7 @@ func (r *Readiness) awaitReady(ctx context.Context, check func(*membership.Membe
 		interval := min(max(time.Since(start)/50, minReadyPollInterval), maxReadyPollInterval)
 		select {
 		case <-ctx.Done():
-			return r.explainNotReady(fmt.Errorf("%w: %v", errs.WithContext(ctx, errs.ErrTimeout), reason))
+			return r.waitError(ctx, errs.ErrTimeout, reason)
 		case <-time.After(interval):
 		}
 	}
@@ -125,9 +122,29 @@ func (r *Readiness) awaitReady(ctx context.Context, check func(*membership.Membe
 // did so until the leader learned that it had caught up, so it may lack the last of them; see package confirm.
 func (r *Readiness) finishWaiting(ctx context.Context) error {
 	if err := r.reads.catchUp(ctx); err != nil {
-		return r.explainNotReady(err)
+		return r.waitError(ctx, err, errCatchingUp)
 	}
 	return r.partitions.WaitReady(ctx)
+}
+
+// waitError returns the error of a wait that has ended with err. reason is what a node with a leader was waiting for.
+//
+// A service may start without its cluster after [errs.ErrNoLeader], so a node that is merely kept from the leader
+// returns [errs.ErrTimeout].
+func (r *Readiness) waitError(ctx context.Context, err, reason error) error {
+	if !errors.Is(err, errs.ErrTimeout) && !errors.Is(err, errs.ErrNoLeader) {
+		return r.explainNotReady(err)
+	}
+	if m := r.member.Load(); m == nil {
+		reason = errJoining
+	} else if _, hasLeader := m.Metadata().Leader(); !hasLeader {
+		reason = m.JoinObstacle()
+	}
+	cause := cmp.Or(ctx.Err(), context.DeadlineExceeded) // the write queue may notice the deadline before ctx does
+	if reason == nil {
+		return r.explainNotReady(errs.WithCause(errs.ErrNoLeader, cause))
+	}
+	return r.explainNotReady(fmt.Errorf("%w: %v", errs.WithCause(errs.ErrTimeout, cause), reason))
 }
 
 // replayTimeout bounds how long New waits for the replay of the data directory.
@@ -190,6 +207,7 @@ func (r *Readiness) explainNotReady(err error) error {
 	if reason := r.port.VersionMismatch(); reason != nil {
 		reasons = append(reasons, reason.Error())
 	}
+	reasons = slices.DeleteFunc(reasons, func(reason string) bool { return strings.Contains(err.Error(), reason) })
 	if len(reasons) == 0 {
 		return err
 	}

@@ -56,3 +56,13 @@ type RejectedError struct {
 func (e *RejectedError) Error() string {
 	return fmt.Sprintf("transport: %s rejected the connection: %v", e.Addr, e.Reason)
 }
+
+// IsMismatch reports whether a dial has failed because of the two nodes' secrets, certificates, cluster names or
+// protocol versions.
+func IsMismatch(err error) bool {
+	var rejected *RejectedError
+	if errors.As(err, &rejected) {
+		return rejected.Reason == WrongVersion || rejected.Reason == WrongClusterName
+	}
+	return isTLSRejection(err)
+}

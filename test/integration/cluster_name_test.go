@@ -22,8 +22,8 @@ func wantNameMismatch(t *testing.T, n *imdgotest.Node, clusters ...string) {
 	short, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	err := n.Cache.WaitReady(short)
-	if !errors.Is(err, imdgo.ErrNoLeader) {
-		t.Errorf("WaitReady on %s = %v, want ErrNoLeader", n.Name, err)
+	if !errors.Is(err, imdgo.ErrTimeout) {
+		t.Errorf("WaitReady on %s = %v, want ErrTimeout", n.Name, err)
 		return
 	}
 	for _, name := range clusters {

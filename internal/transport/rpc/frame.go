@@ -86,6 +86,8 @@ var (
 	// ErrUnreachable is returned if the peer cannot be dialed.
 	ErrUnreachable = errors.New("the node cannot be reached")
 
+	// ErrHandshake is returned if the peer admits a connection, but then closes it, or does not dial back.
+	ErrHandshake = errors.New("RPC handshake failed")
 	// ErrDuplicateAddress is returned if the peer advertises the same address as this node.
 	ErrDuplicateAddress = errors.New("another process has the same address as this node")
 	// ErrMoved is returned if a different node now responds at the peer's address.

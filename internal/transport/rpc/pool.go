@@ -385,7 +385,7 @@ func (p *Pool) dial(pr *peer) error {
 	}
 	switch {
 	case err != nil:
-		return fmt.Errorf("%w: RPC handshake with %s: %w", ErrUnreachable, pr.addr, err)
+		return fmt.Errorf("%w: %w with %s: %w", ErrUnreachable, ErrHandshake, pr.addr, err)
 	case remote == p.cfg.Self:
 		return fmt.Errorf("%w: %s is an address of this node", ErrSelf, pr.addr)
 	case addr == p.cfg.Addr:
@@ -425,7 +425,7 @@ func (p *Pool) dial(pr *peer) error {
 		err := fmt.Errorf("%s responds, but cannot dial this node at %s within %v: %s",
 			pr.addr, cmp.Or(p.cfg.DialAddr, p.cfg.Addr), helloTimeout, DialAdvice)
 		p.dialBackErr.Store(&err)
-		return fmt.Errorf("%w: %w", ErrUnreachable, err)
+		return fmt.Errorf("%w: %w: %w", ErrUnreachable, ErrHandshake, err)
 	}
 }
 

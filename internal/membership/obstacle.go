@@ -1,0 +1,73 @@
+package membership
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
+)
+
+// A joinObstacle is what a poll has found to keep this node from a leader that may exist.
+type joinObstacle struct {
+	err error // nil if there is none
+	at  time.Time
+}
+
+var (
+	errNotPolled    = errors.New("node is still searching for its cluster")
+	errAddressTaken = errors.New("node's address resolves to another process")
+)
+
+// JoinObstacle returns the reason why the cluster may have a leader although this node knows none, or nil if there is
+// no sign of one. It relies on this node's own polls, so connections from unknown clients have no effect.
+func (m *Member) JoinObstacle() error {
+	if m.cfg.Process.duplicates.addressTaken.Load() {
+		return errAddressTaken
+	}
+	latest := m.cfg.Process.obstacle.Load()
+	if latest == nil {
+		return errNotPolled
+	}
+	return latest.err
+}
+
+// updateObstacle records what a poll shows. A member that responds outweighs a seed that rejects this node, because a
+// node of another cluster may have taken over the address of a lost one.
+func (p *Process) updateObstacle(self transport.Incarnation, seeds []string, poll pollResult) {
+	foundMember := false
+	for _, r := range poll.responses {
+		if r.Incarnation == self {
+			continue
+		}
+		if r.Leader != "" {
+			p.setObstacle(fmt.Errorf("the leader %s has not admitted or reached this node", r.Leader.Name()))
+			return
+		}
+		foundMember = foundMember || len(r.Voters) > 0
+	}
+	if foundMember {
+		p.setObstacle(nil)
+		return
+	}
+	for _, addr := range seeds {
+		if err := poll.errors[addr]; isRejection(err) {
+			p.setObstacle(fmt.Errorf("node is rejected: %w", err))
+			return
+		}
+	}
+	// One silent poll proves nothing: it can time out before a rejection arrives.
+	if time.Since(load(p.obstacle.Load()).at) > observationTTL {
+		p.setObstacle(nil)
+	}
+}
+
+func (p *Process) setObstacle(err error) { p.obstacle.Store(&joinObstacle{err, time.Now()}) }
+
+// isRejection reports whether a call has failed although a node runs at the address.
+func isRejection(err error) bool {
+	isForeign := errors.As(err, new(*foreignNodeError))
+	return isForeign || transport.IsMismatch(err) || errors.Is(err, rpc.ErrHandshake) ||
+		errors.Is(err, rpc.ErrDuplicateAddress)
+}
