@@ -35,10 +35,11 @@ func newHandler(cache *imdgo.Cache, c *catalog) http.Handler {
 	})
 
 	// Only the probes are public. To serve the console and the metrics on another port, see admin.Serve.
-	probes := admin.Handler(cache)
-	mux.Handle("GET /startupz", probes)
-	mux.Handle("GET /readyz", probes)
-	mux.Handle("GET /livez", probes)
+	// admin.Handler also has a /startupz and a /readyz, but those need a cluster, and this service does not.
+	startup := newStartupProbe(cache)
+	mux.Handle("GET /startupz", startup)
+	mux.Handle("GET /readyz", startup)
+	mux.Handle("GET /livez", admin.Handler(cache))
 	return mux
 }
 
