@@ -5,6 +5,7 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -33,11 +34,17 @@ type manifest struct {
 	quorum     int           // see imdgo.WithBootstrapQuorum
 	minReady   time.Duration // minReadySeconds
 	skipsClose bool          // the service exits on SIGTERM without Close
+	secret     string        // that of new pods
+
+	// leaderTimeout selects the probes of examples/catalog, which pass after that long without a leader. If it is 0,
+	// the service has the strict probes of package admin.
+	leaderTimeout time.Duration
 }
 
 // A kubePod is a pod of a kubeDeployment, whose mutex guards the fields that change.
 type kubePod struct {
 	ip      string
+	secret  string
 	created time.Time
 	broken  bool // its service never becomes ready, whatever the cache does
 
@@ -176,6 +183,7 @@ func (d *kubeDeployment) create() *kubePod {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	p := &kubePod{ip: fmt.Sprintf("10.0.%d.%d", d.rand.IntN(200), len(d.pods)+1), created: time.Now()}
+	p.secret = d.secret
 	d.pods = append(d.pods, p)
 	d.startAfter(p, 2*time.Second+time.Duration(d.rand.IntN(1000))*time.Millisecond)
 	return p
@@ -193,10 +201,14 @@ func (d *kubeDeployment) startAfter(p *kubePod, delay time.Duration) {
 func (d *kubeDeployment) start(p *kubePod) *container {
 	d.network.Revive(p.ip)
 	c := &container{log: new(lockedBuffer)}
+	security := imdgo.WithInsecure()
+	if p.secret != "" {
+		security = imdgo.WithSecret(p.secret)
+	}
 	var err error
 	c.cache, err = imdgo.New(imdgo.WithMembers("dns:shop-cache"), imdgo.WithResolver(d),
 		imdgo.WithBootstrapQuorum(d.quorum), imdgo.WithClusterName("shop"), imdgo.WithMemoryBytes(16<<20),
-		imdgo.WithBindAddr(p.ip+":6701"), imdgo.WithNetwork(d.network.Node(p.ip)),
+		imdgo.WithBindAddr(p.ip+":6701"), imdgo.WithNetwork(d.network.Node(p.ip)), security,
 		imdgo.WithLogger(slog.New(slog.NewTextHandler(c.log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
 	ok(d.t, err)
 	c.products = open[int, int](d.t, c.cache, "products", imdgo.TTL(time.Hour))
@@ -207,16 +219,23 @@ func (d *kubeDeployment) start(p *kubePod) *container {
 
 // probe runs the startup probe of a container, and then its readiness probe, until it exits.
 func (d *kubeDeployment) probe(p *kubePod, c *container) {
+	isStrict := d.leaderTimeout == 0
 	hasStarted := false
+	leaderlessSince := time.Now()
 	failures := 0
 	for period := time.Second; d.sleep(period) && d.containerOf(p) == c; {
 		if !hasStarted {
 			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-			hasStarted = c.cache.WaitReady(ctx) == nil
+			err := c.cache.WaitReady(ctx)
 			cancel()
+			if !errors.Is(err, imdgo.ErrNoLeader) {
+				leaderlessSince = time.Now()
+			}
+			givesUp := !isStrict && time.Since(leaderlessSince) >= d.leaderTimeout
+			hasStarted = err == nil || givesUp
 		}
 		failures++
-		if hasStarted && c.cache.Readable() == nil {
+		if hasStarted && (!isStrict || c.cache.Readable() == nil) {
 			failures = 0
 			period = 5 * time.Second
 		}
