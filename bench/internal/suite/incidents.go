@@ -15,7 +15,7 @@ const (
 	incidentRate      = 200 // requests per second
 	// incidentLength covers the 15 minutes for which a dead member with a data directory stays in the cluster.
 	incidentLength = 20 * time.Minute
-	// rolloutInterval is the minReadySeconds of the Kubernetes manifests.
+	// rolloutInterval is the minReadySeconds of the Kubernetes manifest for sessions.
 	rolloutInterval = 45 * time.Second
 	// Kubernetes restarts a crashed container after a delay that doubles from minBackoff to maxBackoff.
 	minBackoff = 10 * time.Second
