@@ -48,6 +48,8 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 			}
 			r.Row = successor
 		} else if !slices.ContainsFunc(r.Voters, mayReturn) && hasQuorum() {
+			c.cfg.Log.Warn("partition lost too many replicas and was reset; its data is lost", "event",
+				"partition_lost", "partition", i, "replicas", placement.NodesOf(r.Voters))
 			r.Epoch++
 			r.Voters = cv.wantNodes[i]
 			r.Start = emptyStart(r.Epoch)
@@ -55,8 +57,6 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 			r.Retained = false
 			r.LossCount++
 			r.LostAt = time.Now()
-			c.cfg.Log.Warn("partition lost too many replicas and was reset; its data is lost", "event",
-				"partition_lost", "partition", i)
 		} else {
 			continue
 		}

@@ -374,6 +374,16 @@ func TestPartitionsRestartAfterLosingAllReplicas(t *testing.T) {
 		if lost == 0 || lost == 8 {
 			t.Errorf("%d partitions restarted empty, want some but not all", lost)
 		}
+		minorityID := c.Node(minority[0]).Cache.Stats().NodeID
+		named := 0
+		for _, e := range eventsOf(c.Node(majority[1]).Cache, 0) {
+			if e.Name == "partition_lost" && strings.Contains(e.Details["replicas"], minorityID) {
+				named++
+			}
+		}
+		if named != lost {
+			t.Errorf("%d events name the replica on %s, want %d", named, minorityID, lost)
+		}
 	})
 }
 
