@@ -57,6 +57,14 @@ func newPlan(seed uint64, workloads []string) plan {
 	return p
 }
 
+// roundTrip returns the value of [workload.Run.RoundTrip].
+func (p plan) roundTrip() time.Duration {
+	if p.Durable {
+		return 2 * (p.Latency + p.DiskLatency)
+	}
+	return 2 * p.Latency
+}
+
 // releases returns a function that picks the release of each process.
 func (p plan) releases() func() call.Release {
 	if !p.MixedReleases {
@@ -128,17 +136,23 @@ type report struct {
 // maxRecovery is how long the nodes may take to be ready after the last fault.
 const maxRecovery = time.Minute
 
+// faultFreeTime is how long the clients of a simulated run continue once the cluster has recovered. Until then, there
+// is nearly always a fault that explains a failed call.
+const faultFreeTime = workload.SettleTime + 2*time.Second
+
 // runPlan runs the workloads while it injects faults. The returned function checks the recorded calls and
 // completes the report. It is slow, and does not need the cluster.
 func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*report)) {
 	start := time.Now()
 	run := &workload.Run{
 		Cluster:   c,
+		Address:   c.Address,
 		Pace:      p.Pace,
 		Seed:      p.Seed,
 		Start:     start,
 		Faults:    workload.NewFaultLog(start),
 		InProcess: inProcess,
+		RoundTrip: p.roundTrip(),
 	}
 	var all []*workload.Recorder
 	for _, name := range p.Workloads {
@@ -150,6 +164,7 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 	if r.Violation != nil {
 		return r, nil
 	}
+	run.Faults.Recovered(time.Now())
 	ctx, cancel := context.WithCancel(context.Background())
 	var clients sync.WaitGroup
 	for _, w := range all {
@@ -168,6 +183,10 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 	r.Violation = awaitReady(c)
 	if r.Violation == nil {
 		injector.AwaitRemoval()
+		run.Faults.Recovered(time.Now())
+		if inProcess {
+			time.Sleep(faultFreeTime)
+		}
 	}
 	if r.Violation == nil && injector.Failure() != "" {
 		r.Violation = &workload.Violation{Text: injector.Failure()}

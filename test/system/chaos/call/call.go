@@ -162,6 +162,7 @@ type Result struct {
 	Pending    int      // the node's pending invalidations after an invalidation or Pending
 	UpdateIDs  []int64  // for Update on Tallies: IDs of the latest updates that Value includes, newest first
 	Batches    []Batch  // for Watch
+	Resets     Resets   // for Watch
 	Bookmark   string
 	Members    []string  // for Members: the address of each member
 	Healthy    bool      // for Members: all members are healthy, and hold all replicas of every partition
@@ -187,8 +188,10 @@ type Node struct {
 
 // Partition is the status of a partition.
 type Partition struct {
-	Lost      bool   // it has restarted empty
-	Placement string // its leader and replicas, as text that is only compared
+	Lost      bool      // it has restarted empty
+	LostAt    time.Time // when it last did
+	LostWith  []string  // the addresses of the nodes that held it then; nil if unknown
+	Placement string    // its leader and replicas, as text that is only compared
 }
 
 // PartitionOf returns the partition of a key, or the zero value if there are no partitions.
@@ -281,7 +284,7 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 		res.Value, err = c.counter("imdgo_invalidation_gaps_total")
 		return err
 	case Snapshots:
-		res.Value, err = c.counter("imdgo_snapshot_transfers_total", monitor.Label{Name: "direction", Value: "in"})
+		res.Value, err = c.snapshots()
 		return err
 	case Pending:
 		res.Pending = c.cache.Stats().PendingInvalidations
@@ -403,7 +406,8 @@ func (c *Caller) inspect() Node {
 	s := c.cache.Stats()
 	var partitions []Partition
 	for _, p := range c.cache.Cluster().Partitions() {
-		partitions = append(partitions, Partition{p.Lost > 0, fmt.Sprint(p.Leader, p.Replicas)})
+		placement := fmt.Sprint(p.Leader, p.Replicas)
+		partitions = append(partitions, Partition{p.Lost > 0, p.LostAt, c.lostWith(p), placement})
 	}
 	return Node{
 		Index:      index,
@@ -414,6 +418,10 @@ func (c *Caller) inspect() Node {
 		Readable:   c.cache.Readable() == nil,
 		Partitions: partitions,
 	}
+}
+
+func (c *Caller) snapshots() (int64, error) {
+	return c.counter("imdgo_snapshot_transfers_total", monitor.Label{Name: "direction", Value: "in"})
 }
 
 // counter returns the sum of a metric's samples that have all the given labels.

@@ -16,6 +16,26 @@ type Batch struct {
 	// Values is set if Changes is empty. An empty batch tells a watcher to reread the map, and Values holds the
 	// contents that it read.
 	Values map[string]int64
+	At     time.Time // when an empty batch arrived
+	Resets Resets    // just after that
+}
+
+// Resets changes whenever something happens to a process that makes all its watchers reread their maps.
+type Resets struct {
+	NodeID           string
+	Snapshots        int64 // see [Snapshots]
+	ClockCorrections int
+}
+
+func (c *Caller) resets() (r Resets, err error) {
+	r.NodeID = c.cache.Stats().NodeID
+	for _, e := range c.events("clock_corrected") {
+		if e.NodeID == r.NodeID {
+			r.ClockCorrections++
+		}
+	}
+	r.Snapshots, err = c.snapshots()
+	return r, err
 }
 
 // Change is a change of an entry.
@@ -38,11 +58,11 @@ type watcher struct {
 // watch serves a Watch call. req.Value selects the watcher, which is started on first use. watch stalls that
 // watcher for req.Delay to simulate a slow consumer. It then returns the watcher's mirror and its batches,
 // skipping the first req.OldVersion batches, which the client already has.
-func (c *Caller) watch(m *imdgo.Map[string, Value], req *Call, res *Result) error {
+func (c *Caller) watch(m *imdgo.Map[string, Value], req *Call, res *Result) (err error) {
 	stored, running := c.watchers.LoadOrStore(req.Value, &watcher{})
 	w := stored.(*watcher)
 	if !running {
-		go w.run(m, req.Keys)
+		go w.run(c, m, req.Keys)
 	}
 	stall := make(chan struct{})
 	defer close(stall)
@@ -50,6 +70,10 @@ func (c *Caller) watch(m *imdgo.Map[string, Value], req *Call, res *Result) erro
 	w.stall = stall
 	w.mu.Unlock()
 	time.Sleep(req.Delay)
+	res.Resets, err = c.resets()
+	if err != nil {
+		return err
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	res.Batches = slices.Clone(w.batches[min(int(req.OldVersion), len(w.batches)):])
@@ -57,24 +81,31 @@ func (c *Caller) watch(m *imdgo.Map[string, Value], req *Call, res *Result) erro
 	return w.err
 }
 
-func (w *watcher) run(m *imdgo.Map[string, Value], keys []string) {
+func (w *watcher) run(c *Caller, m *imdgo.Map[string, Value], keys []string) {
 	for list, err := range m.Watch(context.Background(), keys...) {
 		var batch Batch
 		for _, c := range list {
 			batch.Changes = append(batch.Changes, Change{c.Kind, c.Key, c.Value.N, uint64(c.Version)})
 		}
 		if len(list) == 0 && err == nil {
-			batch.Values = map[string]int64{}
-			for key, v := range m.All() {
-				if len(keys) == 0 || slices.Contains(keys, key) {
-					batch.Values[key] = v.N
-				}
-			}
+			batch, err = c.reread(m, keys)
 		}
 		if stall := w.add(batch, err); stall != nil {
 			<-stall
 		}
 	}
+}
+
+// reread handles an empty batch.
+func (c *Caller) reread(m *imdgo.Map[string, Value], keys []string) (batch Batch, err error) {
+	batch = Batch{Values: map[string]int64{}, At: time.Now()}
+	for key, v := range m.All() {
+		if len(keys) == 0 || slices.Contains(keys, key) {
+			batch.Values[key] = v.N
+		}
+	}
+	batch.Resets, err = c.resets()
+	return batch, err
 }
 
 // add records a batch and applies it to the mirror. It returns w.stall.

@@ -32,6 +32,7 @@ func (in *Injector) burstOfMisses() (func(), bool) {
 		return nil, false
 	}
 	in.bursts++
+	in.run.Faults.Impair(in.cluster.Names()...)
 	stop := in.startMisses(overload * in.cluster.Bandwidth() / len(in.others(node)))
 	for _, key := range probes {
 		in.checkInvalidation(key)

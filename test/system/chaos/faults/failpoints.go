@@ -116,6 +116,7 @@ func (in *Injector) fireFailpoint() (func(), bool) {
 			return nil, false
 		}
 	}
+	armed := time.Now()
 	in.cluster.SetFailpoint(fp)
 	var hit string
 	select {
@@ -134,12 +135,14 @@ func (in *Injector) fireFailpoint() (func(), bool) {
 	in.addLogDetail(hit)
 	in.count([]string{"halted at: ", "killed at: ", "repeated at: "}[fp.Action]+point, time.Now())
 	if fp.Action == Die {
+		in.cluster.recordExit(hit, armed)
 		in.down[hit] = true
 		return func() {
 			in.cluster.Start(hit)
 			in.down[hit] = false
 		}, true
 	}
+	in.run.Faults.Halt(hit, fp.Duration)
 	if isolate {
 		in.count("cut off at: "+point, time.Now())
 		return in.cut([]string{hit})

@@ -82,7 +82,7 @@ type Cluster interface {
 // ErrNotRunning is the error of Stop and Leave for a node without a process.
 var ErrNotRunning = errors.New("the node is not running")
 
-// loggedCluster is a [Cluster] that records the faults of its links, the jumps of its clocks, and its failpoints.
+// loggedCluster is a [Cluster] that records the faults of its nodes, links and clocks.
 type loggedCluster struct {
 	Cluster
 	log        *workload.FaultLog
@@ -91,6 +91,9 @@ type loggedCluster struct {
 
 func (c *loggedCluster) SetFailpoint(fp Failpoint) {
 	c.failpoints++
+	if fp.Node != "" && fp.Action == Halt {
+		c.log.Impair(fp.Node)
+	}
 	c.Cluster.SetFailpoint(fp)
 }
 
@@ -107,6 +110,59 @@ func (c *loggedCluster) Heal() {
 func (c *loggedCluster) Reset(a, b string) {
 	c.Cluster.Reset(a, b)
 	c.log.Reset(a, b)
+}
+
+func (c *loggedCluster) Delay(a, b string, d time.Duration) {
+	if d >= MaxDelay {
+		c.log.Impair(a, b)
+	}
+	c.Cluster.Delay(a, b, d)
+}
+
+func (c *loggedCluster) Lose(from, to string, fraction float64) {
+	c.log.Impair(from, to)
+	c.Cluster.Lose(from, to, fraction)
+}
+
+func (c *loggedCluster) Pause(node string) {
+	c.log.Impair(node)
+	c.Cluster.Pause(node)
+}
+
+func (c *loggedCluster) Fill(node string) {
+	c.log.Erase(node, time.Now())
+	c.Cluster.Fill(node)
+}
+
+func (c *loggedCluster) CutPower() {
+	for _, node := range c.Names() {
+		c.recordExit(node, time.Now())
+	}
+	c.Cluster.CutPower()
+}
+
+func (c *loggedCluster) Kill(node string) {
+	c.recordExit(node, time.Now())
+	c.Cluster.Kill(node)
+}
+
+func (c *loggedCluster) Stop(node string) error {
+	c.recordExit(node, time.Now())
+	return c.Cluster.Stop(node)
+}
+
+func (c *loggedCluster) Leave(node string) error {
+	c.log.Erase(node, time.Now())
+	return c.Cluster.Leave(node)
+}
+
+func (c *loggedCluster) recordExit(node string, from time.Time) {
+	returnsWithData := c.Can(Durable) && node != extraNode
+	if returnsWithData {
+		c.log.Impair(node)
+	} else {
+		c.log.Erase(node, from)
+	}
 }
 
 func (c *loggedCluster) Jump(node string, d time.Duration) {

@@ -19,7 +19,7 @@ const maxElectionTime = 5 * time.Second
 const maxHealingTime = time.Minute
 
 // MaxDelay is the maximum delay of a link in each direction.
-const MaxDelay = 100 * time.Millisecond
+const MaxDelay = workload.MaxDelay
 
 // Injector injects random faults into a cluster. It is not safe for concurrent use.
 type Injector struct {
@@ -133,6 +133,7 @@ func (in *Injector) Run(ctx context.Context) map[string]int {
 			in.lastDisruption = time.Now()
 		}
 		in.removeExtraNode()
+		in.run.Faults.Repair()
 		in.run.Faults.Record(in.activeEffect, since)
 		in.sleep(ctx, in.meanDuration/2)
 	}
@@ -312,6 +313,7 @@ func (in *Injector) removeExtraNode() {
 func (in *Injector) checkRecovery() {
 	if n := in.recoveringNode; n != "" && n != extraNode && !in.down[n] {
 		if a, ok := in.cluster.Do(n, &call.Call{Kind: call.Ready, Timeout: time.Second}); ok && a.Outcome == call.Done {
+			in.run.Faults.Ready(n)
 			in.recoveringNode = ""
 		}
 	}

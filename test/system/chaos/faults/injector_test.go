@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
 )
 
 func TestShutdownFailsOnlyAfterWaitingForAFault(t *testing.T) {
@@ -56,7 +57,8 @@ func TestExtraNodeLeavesOnceTheClusterHasHealed(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			cluster := &stuckCluster{err: c.err}
-			in := &Injector{cluster: &loggedCluster{Cluster: cluster}, recoveringNode: extraNode,
+			log := workload.NewFaultLog(time.Now())
+			in := &Injector{cluster: &loggedCluster{Cluster: cluster, log: log}, recoveringNode: extraNode,
 				lastDisruption: time.Now().Add(-c.sinceDisruption)}
 			in.removeExtraNode()
 			if cluster.leaves != c.wantLeaves || in.Failure() == "" {

@@ -75,7 +75,7 @@ func (p *planner) execute(cfg Config) (r Result, check func(*Result)) {
 	for i, s := range w.services {
 		newRun := func(c workload.Cluster, pace time.Duration) *workload.Run {
 			return &workload.Run{Cluster: c, Pace: pace, Seed: cfg.Seed + uint64(i), Start: w.start, InProcess: true,
-				Faults: w.faults, Judged: r.Judged}
+				RoundTrip: 2 * w.latency, Faults: w.faults, Judged: r.Judged}
 		}
 		perCluster := newRun(s, 3*time.Second)
 		s.commits = newRun(acrossClusters{s}, 500*time.Millisecond)
@@ -94,8 +94,11 @@ func (p *planner) execute(cfg Config) (r Result, check func(*Result)) {
 	}
 	r.Events, r.Kinds = p.run(cfg.Only)
 	w.awaitMerge()
+	since := time.Now()
 	p.repair()
+	w.faults.Fault(since)
 	text := w.firstViolation()
+	w.faults.Recovered(time.Now())
 	cancel()
 	clients.Wait()
 	r.Timeline = w.timeline
@@ -184,6 +187,7 @@ func (p *planner) run(only []int) (numbers []int, kinds map[string]int) {
 			last = time.Now()
 		}
 		p.await(e.pause, e.steps)
+		p.recordRecovery(last)
 	}
 	checkLast()
 	return numbers, kinds

@@ -3,10 +3,23 @@ package workload
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
+)
+
+const (
+	// maxRoundTrips is how many round trips a call may need. The first write to a map also registers its options.
+	maxRoundTrips = 8
+	// maxUpdateAttempts is how many attempts an Update may need, because other clients write the same key.
+	maxUpdateAttempts = 5
+	// maxRestartWait is how long restarts of one node at a time may delay a call.
+	maxRestartWait = 3 * time.Second
+	// MaxDelay is how long a fault with the effect [Delay] may delay a message.
+	MaxDelay = 100 * time.Millisecond
 )
 
 // VerifyErrors checks that no call has failed with an error that a fault cannot explain, and that the final calls have
@@ -22,6 +35,8 @@ func checkErrors(run *Run, calls []*Event) *Violation {
 			return violation(fmt.Sprintf("%v failed although all nodes were ready", e.Call.Kind), e)
 		case !mayFail(run, e):
 			return violation(fmt.Sprintf("%v failed with an unexpected error", e.Call.Kind), e)
+		case e.foundUnavailable() && !mayBeUnavailable(run, e, calls):
+			return violation(fmt.Sprintf("%v failed without a fault or a short timeout", e.Call.Kind), e)
 		}
 	}
 	return nil
@@ -60,7 +75,58 @@ func mayFail(run *Run, e *Event) bool {
 		isOtherCluster := e.Call.After != "" && call.ClusterOfBookmark(e.Call.After) != e.cluster()
 		return isOtherCluster && run.Faults.worstEffect(period{0, e.To}) >= Disruption
 	}
+	return e.foundUnavailable()
+}
+
+// foundUnavailable reports whether a call failed for lack of a response or a leader.
+func (e *Event) foundUnavailable() bool {
 	return e.Result.Outcome == call.Unknown || e.failedWith(imdgo.ErrTimeout) || e.failedWith(imdgo.ErrNoLeader)
+}
+
+// mayBeUnavailable reports whether there is a cause for a call to get no response, or to find no leader.
+func mayBeUnavailable(run *Run, e *Event, calls []*Event) bool {
+	needed := neededTime(e, run.RoundTrip)
+	// A call that outlasts a fault must succeed, so only the faults at its end count.
+	effect := run.Faults.lingeringEffect(period{max(e.From, e.To-needed), e.To})
+	if effect >= Delay {
+		needed = neededTime(e, run.RoundTrip+2*MaxDelay)
+	}
+	// Deadlines are in cluster time, so a jump uses up that much of a timeout until the clocks agree again.
+	needed += run.Faults.jumped(period{e.From - SettleTime, e.To})
+	took := e.To - e.From
+	switch {
+	case e.Result.Stopped || effect >= Disruption:
+		return true
+	case effect == Restart && took <= maxRestartWait:
+		return true
+	case took < e.Call.Timeout:
+		return false
+	case !run.InProcess: // a busy machine can delay anything
+		return true
+	}
+	return e.Call.Timeout <= needed || mayShareSlowQuery(e, calls)
+}
+
+// neededTime returns how long a call may take in a healthy cluster, including the pauses that it requests.
+func neededTime(e *Event, roundTrip time.Duration) time.Duration {
+	network := maxRoundTrips * roundTrip
+	pauses := e.Call.Delay
+	switch e.Call.Kind {
+	case call.Update, call.Rewrite:
+		network *= maxUpdateAttempts
+	case call.Snapshot:
+		pauses *= replicaKeys // no map has more entries
+	}
+	return maxHealthyLatency + network + pauses
+}
+
+// mayShareSlowQuery reports whether e is a load that may have waited for the slow query of a concurrent one in its
+// process. For the workload with the most such queries, checkLatency also compares the keys.
+func mayShareSlowQuery(e *Event, calls []*Event) bool {
+	return isLoad(e) && slices.ContainsFunc(calls, func(other *Event) bool {
+		isSlow := isLoad(other) && other.Call.Delay > maxQueryTime
+		return isSlow && other.process() == e.process() && other.From <= e.To && e.From <= other.To
+	})
 }
 
 // failedWith is like errors.Is for the error of a call, of which only the text is recorded.

@@ -9,11 +9,14 @@ import (
 // FaultLog records what the harness did to a cluster, for the checkers of guarantees that only a healthy cluster
 // gives. It is not safe for concurrent use.
 type FaultLog struct {
-	start  time.Time
-	cuts   []cut
-	closes []closing
-	faults []fault
-	jumps  []jump
+	start       time.Time
+	cuts        []cut
+	closes      []closing
+	faults      []fault
+	jumps       []jump
+	recoveries  []time.Duration // in ascending order
+	impairments []impairment
+	erasures    []impairment // from the loss of a node's replicas until it was ready again
 }
 
 // Effect is what a fault can do to a cluster. Each value includes the previous one.
@@ -49,6 +52,12 @@ func (p period) overlaps(q period) bool { return p.from <= q.to && q.from <= p.t
 type cut struct {
 	period
 	a, b string
+}
+
+// impairment is a period in which a node was slow or down.
+type impairment struct {
+	period
+	node string
 }
 
 // closing is the period of a successful Close or Leave.
@@ -92,6 +101,45 @@ func (l *FaultLog) Record(effect Effect, from time.Time) {
 	l.faults = append(l.faults, fault{period{from.Sub(l.start), time.Since(l.start)}, effect})
 }
 
+// Recovered records that the cluster had recovered from all repaired faults at the given time.
+func (l *FaultLog) Recovered(at time.Time) { l.recoveries = append(l.recoveries, at.Sub(l.start)) }
+
+// Impair records that nodes are slow or down until the next call of Repair.
+func (l *FaultLog) Impair(nodes ...string) {
+	for _, node := range nodes {
+		l.impairments = append(l.impairments, impairment{period{time.Since(l.start), forever}, node})
+	}
+}
+
+// Halt records that a part of a node is blocked for d, which no repair shortens.
+func (l *FaultLog) Halt(node string, d time.Duration) {
+	now := time.Since(l.start)
+	l.impairments = append(l.impairments, impairment{period{now, now + d}, node})
+}
+
+// Repair records that no node is impaired any longer.
+func (l *FaultLog) Repair() {
+	for i, open := range l.impairments {
+		if open.to == forever {
+			l.impairments[i].to = time.Since(l.start)
+		}
+	}
+}
+
+// Erase records that a node has lost its replicas, at the given time or later.
+func (l *FaultLog) Erase(node string, from time.Time) {
+	l.erasures = append(l.erasures, impairment{period{from.Sub(l.start), forever}, node})
+}
+
+// Ready records that WaitReady has succeeded on a node, so the replicas that it had lost have been replaced.
+func (l *FaultLog) Ready(node string) {
+	for i, e := range l.erasures {
+		if e.node == node {
+			l.erasures[i].to = min(e.to, time.Since(l.start))
+		}
+	}
+}
+
 // Jump records that a clock jumps ahead.
 func (l *FaultLog) Jump(d time.Duration) { l.jumps = append(l.jumps, jump{time.Since(l.start), d}) }
 
@@ -132,4 +180,19 @@ func (l *FaultLog) worstEffect(p period) (worst Effect) {
 		}
 	}
 	return worst
+}
+
+// SettleTime is how long a fault may still affect a cluster that has recovered: broken connections have yet to be
+// redialed, and the leader's view of the members is a second old.
+const SettleTime = 2 * time.Second
+
+// lingeringEffect is like worstEffect, but includes earlier faults, unless the cluster had recovered from them and
+// settled. The bootstrap counts as a restart.
+func (l *FaultLog) lingeringEffect(p period) Effect {
+	for _, at := range slices.Backward(l.recoveries) {
+		if at+SettleTime <= p.from {
+			return l.worstEffect(period{at + 1, p.to})
+		}
+	}
+	return max(Restart, l.worstEffect(period{0, p.to}))
 }

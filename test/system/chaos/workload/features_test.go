@@ -47,13 +47,14 @@ func TestWatches(t *testing.T) {
 	}
 	set := func(n int64) call.Batch { return batch(imdgo.EntrySet, n) }
 	empty, expired := call.Batch{}, batch(imdgo.EntryExpired, 3)
+	overflow := call.Batch{At: epoch.Add(9 * time.Second)}
 	for name, c := range map[string]struct {
 		batches       []call.Batch
 		mirror        int64 // the key's final value in the watcher's copy of the map
 		wantViolation string
 	}{
 		"all changes":               {[]call.Batch{empty, set(1), set(2), set(3), expired, set(4)}, 4, ""},
-		"a gap with an empty batch": {[]call.Batch{empty, set(1), empty, set(4)}, 4, ""},
+		"a gap with an empty batch": {[]call.Batch{empty, set(1), overflow, set(4)}, 4, ""},
 		"a gap":                     {[]call.Batch{empty, set(1), set(3)}, 4, "missed a write"},
 		"a gap after the read":      {[]call.Batch{{Values: map[string]int64{"0": 1}}, set(3)}, 4, "missed a write"},
 		"no initial empty batch":    {[]call.Batch{set(1)}, 4, "not empty"},
@@ -77,7 +78,7 @@ func TestWatches(t *testing.T) {
 		h.add("b", 10, 11, call.Call{Kind: call.Snapshot}, call.Result{Values: map[string]int64{"0": 4}})
 		h.add("b", 12, 13, call.Call{Kind: call.Watch},
 			call.Result{Batches: c.batches, Values: map[string]int64{"0": c.mirror}})
-		expect(t, name, &watches{}, &Run{}, h, c.wantViolation)
+		expect(t, name, &watches{}, &Run{Start: epoch}, h, c.wantViolation)
 	}
 }
 

@@ -215,7 +215,8 @@ func wasSettled(run *Run, calls []*Event) bool {
 	}
 	before := leaders[0].Result.Node.PartitionOf(onceKey)
 	after := leaders[1].Result.Node.PartitionOf(onceKey)
-	return !call.IsPartitioned(leaders[0].Call.Map) || before == after
+	isUnchanged := before.Lost == after.Lost && before.Placement == after.Placement
+	return !call.IsPartitioned(leaders[0].Call.Map) || isUnchanged
 }
 
 // JudgedHedge counts the calls that checkHedge has seen wait for a hedge; see [Run.Judged].

@@ -64,14 +64,3 @@ func lostKeys(calls []*Event) func(*Event) bool {
 func survivingCalls(calls []*Event) []*Event {
 	return slices.DeleteFunc(withoutInspections(calls), lostKeys(calls))
 }
-
-// checkLosses checks that no partition has restarted empty, if the faults have only restarted one node at a time.
-func checkLosses(run *Run, calls []*Event) *Violation {
-	for _, e := range calls {
-		hasLoss := slices.ContainsFunc(e.Result.Node.Partitions, func(p call.Partition) bool { return p.Lost })
-		if hasLoss && run.Faults.worstEffect(period{0, e.To}) < Disruption {
-			return violation("a partition lost its entries, although only one node at a time was down", e)
-		}
-	}
-	return nil
-}

@@ -2,6 +2,7 @@ package workload
 
 import (
 	"testing"
+	"time"
 
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 )
@@ -29,12 +30,58 @@ func TestLossExcusesOnlyItsKeys(t *testing.T) {
 	}
 }
 
-func TestRestartsLoseNoPartition(t *testing.T) {
-	for effect, wantViolation := range map[Effect]string{Restart: "lost its entries", Disruption: ""} {
-		var h history
-		h.add("a", 1, 2, call.Call{Kind: call.Inspect}, withPartitions(call.Partition{Lost: true}, call.Partition{}))
-		expect(t, "a loss", Convergence(), runAfter(effect), h, wantViolation)
+// A partition restarts empty at 20 s. Node a has crashed just before, and each case gives the faults of b.
+func TestLossNeedsAllReplicasGone(t *testing.T) {
+	const ms = time.Millisecond
+	erased := func(from, ready time.Duration) FaultLog {
+		return FaultLog{erasures: []impairment{{period{from * ms, ready * ms}, "b"}}}
 	}
+	cutOff := func(from, to time.Duration) FaultLog {
+		return FaultLog{cuts: []cut{{period{from * ms, to * ms}, "c", "b"}}}
+	}
+	pausedAgain := func(from time.Duration) FaultLog {
+		first := impairment{period{17000 * ms, 18000 * ms}, "b"}
+		return FaultLog{impairments: []impairment{first, {period{from * ms, forever}, "b"}}}
+	}
+	both := []string{"a", "b"}
+	for name, c := range map[string]struct {
+		effect    Effect
+		replicas  []string
+		log       FaultLog
+		isExcused bool
+	}{
+		"b is healthy":                {Disruption, both, FaultLog{}, false},
+		"b holds no replica":          {Disruption, both[:1], FaultLog{}, true},
+		"one replica without a cause": {Restart, both[:1], FaultLog{}, false},
+		"unknown replicas":            {Disruption, nil, FaultLog{}, true},
+		"a new cluster":               {MajorityLoss, both, FaultLog{}, true},
+		"b has crashed":               {Disruption, both, erased(1000, 20000), true},
+		"b is ready again":            {Disruption, both, erased(1000, 19999), false},
+		"b crashes later":             {Disruption, both, erased(20001, 30000), false},
+		"a long cut":                  {Disruption, both, cutOff(18000, 30000), true},
+		"a short cut":                 {Disruption, both, cutOff(18001, 30000), false},
+		"a recent cut":                {Disruption, both, cutOff(1000, 15000), true},
+		"an old cut":                  {Disruption, both, cutOff(1000, 14999), false},
+		"no time to reconnect":        {Disruption, both, pausedAgain(19000), true},
+		"time to reconnect":           {Disruption, both, pausedAgain(19001), false},
+	} {
+		c.log.faults = []fault{{period{0, forever}, c.effect}}
+		c.log.erasures = append(c.log.erasures, impairment{period{19000 * ms, forever}, "a"})
+		run := &Run{Start: epoch, Faults: &c.log, Address: func(node string) string { return node }}
+		lost := call.Partition{Lost: true, LostAt: epoch.Add(20000 * ms), LostWith: c.replicas}
+		var h history
+		h.add("a", 40, 41, call.Call{Kind: call.Inspect}, withPartitions(lost, call.Partition{}))
+		if v := Convergence().Check(run, h); (v == nil) != c.isExcused {
+			t.Errorf("%s: got violation %v, want an excuse: %v", name, v, c.isExcused)
+		}
+	}
+}
+
+func TestLossOfUnknownReplicasNeedsANodeGone(t *testing.T) {
+	var h history
+	lost := call.Partition{Lost: true, LostAt: epoch}
+	h.add("a", 1, 2, call.Call{Kind: call.Inspect}, withPartitions(lost, call.Partition{}))
+	expect(t, "a short disruption", Convergence(), runAfter(Disruption), h, "lost its entries")
 }
 
 // A second load is allowed if the key's partition has moved, because the move discards its load leases.

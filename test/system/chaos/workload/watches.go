@@ -136,9 +136,10 @@ func isWatched(watcher *Event, key string) bool {
 
 // segment holds the changes that a watcher received between two empty batches.
 type segment struct {
-	start   *Event           // the call that collected the first empty batch
-	values  map[string]int64 // the map's contents, as read after that batch
-	changes []call.Change
+	start    *Event     // the call that collected the first empty batch
+	empty    call.Batch // that batch
+	previous *segment   // of the same watcher; nil for its first
+	changes  []call.Change
 }
 
 // keyValue is a key and its value.
@@ -156,7 +157,7 @@ type watchFacts struct {
 }
 
 // Check implements [Workload].
-func (w *watches) Check(_ *Run, calls []*Event) *Violation {
+func (w *watches) Check(run *Run, calls []*Event) *Violation {
 	segments, v := segmentsOf(calls)
 	if v != nil {
 		return v
@@ -167,7 +168,7 @@ func (w *watches) Check(_ *Run, calls []*Event) *Violation {
 			return v
 		}
 	}
-	return checkMirrors(calls)
+	return cmp.Or(checkMirrors(calls), facts.checkEmptyBatches(run, segments, calls))
 }
 
 func segmentsOf(calls []*Event) (all []*segment, _ *Violation) {
@@ -181,7 +182,7 @@ func segmentsOf(calls []*Event) (all []*segment, _ *Violation) {
 		batches[watcher] += uint64(len(e.Result.Batches))
 		for _, t := range e.Result.Batches {
 			if len(t.Changes) == 0 {
-				last[watcher] = &segment{start: e, values: t.Values}
+				last[watcher] = &segment{start: e, empty: t, previous: last[watcher]}
 				all = append(all, last[watcher])
 			} else if last[watcher] == nil {
 				return nil, violation("the first batch of a watcher is not empty", e)
@@ -269,7 +270,7 @@ func (f *watchFacts) checkGaps(s *segment) *Violation {
 		}
 	}
 	for key, values := range f.stored {
-		from := min(first.Version, cmp.Or(f.versions[s.values[key]], first.Version))
+		from := min(first.Version, cmp.Or(f.versions[s.empty.Values[key]], first.Version))
 		i, _ := slices.BinarySearchFunc(values, from+1, func(value int64, version uint64) int {
 			return cmp.Compare(f.versions[value], version)
 		})

@@ -184,10 +184,14 @@ func violation(text string, calls ...*Event) *Violation {
 // Run holds the state that the workloads of one run share.
 type Run struct {
 	Cluster Cluster
+	// Address returns the address of a node. Only [Convergence] needs it.
+	Address func(node string) string
 	// Pace is the mean pause between two calls of a client.
 	Pace time.Duration
 	// InProcess means that the nodes run in this process, in fake time.
 	InProcess bool
+	// RoundTrip is how long a simulated node without a fault may take to have another one store a log entry.
+	RoundTrip time.Duration
 	// DataLosses lists the periods in which the cluster lost all entries.
 	DataLosses []DataLoss
 	// Outages lists the periods in which nodes are known to have had no leader.

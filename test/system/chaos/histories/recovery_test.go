@@ -1,0 +1,26 @@
+package histories
+
+import (
+	"testing"
+	"time"
+)
+
+// An event ends at 10 s. All nodes but e accept writes of the cluster 1 throughout.
+func TestRecoveryNeedsAWriteOnEachNode(t *testing.T) {
+	for name, c := range map[string]struct {
+		cluster string // of the writes on e
+		writes  span
+		want    time.Duration
+	}{
+		"after the event":    {"1", span{15 * sec, 20 * sec}, 15*sec + time.Millisecond},
+		"before the event":   {"1", span{sec, 10 * sec}, forever},
+		"in another cluster": {"2", span{15 * sec, 20 * sec}, forever},
+	} {
+		r := autoscaledRecord()
+		r.write("1", span{sec, 20 * sec}, r.a, r.b, r.c, r.d)
+		r.write(c.cluster, c.writes, r.e)
+		if got := r.recoveredAt(10 * sec); got != c.want {
+			t.Errorf("%s: recovered at %v, want %v", name, got, c.want)
+		}
+	}
+}
