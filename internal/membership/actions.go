@@ -176,7 +176,7 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 	for _, row := range d.health.Table().Rows {
 		if row.IsVoter() {
 			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: validOrNone(row.ID()), Addr: row.Address,
-				Silence: row.Silence})
+				Silence: row.Silence, HasRefused: d.cfg.Pool.HasRefused(row.ID())})
 		}
 	}
 	return e

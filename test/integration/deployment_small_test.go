@@ -63,7 +63,7 @@ func TestRolloutOfOneOrTwoPodsKeepsEntries(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	for _, n := range []int{1, 2} {
-		for skipsClose, pause := range map[bool]time.Duration{false: electionPause, true: deletionPause} {
+		for skipsClose, pause := range map[bool]time.Duration{false: electionPause, true: listingPause} {
 			synctest.Test(t, func(t *testing.T) {
 				d := runManifest(t, manifest{replicas: n, quorum: n, skipsClose: skipsClose})
 				d.rollOut()

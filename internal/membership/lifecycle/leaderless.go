@@ -33,13 +33,11 @@ func (m *Machine) stepLeaderless(e Event) {
 		if e.at(m.nextPromise.to.Name()).Outcome == Restarting && m.since(m.consentedAt) < recoveryTimeout {
 			m.emit(SuspendVoting{For: consentTTL}) // the recovering node is still writing its data to disk
 		}
-		s := m.survey(&e)
-		m.exited = s.exitedVoters(m.exited)
-		s.exited = m.exited
 		if m.since(m.leaderlessSince) < electionGracePeriod {
 			return
 		}
 		m.emit(ReportQuorum{})
+		s := m.survey(&e)
 		switch {
 		case m.wasReplaced(s):
 			m.restart(ErrReplaced)
@@ -65,7 +63,7 @@ func (m *Machine) judgeQuorum(s *survey) {
 			m.contacts.add(m.now, id.Name())
 		}
 	}
-	s.presumedLost = slices.Concat(s.exited, s.deadVoters(keepingData))
+	s.presumedLost = slices.Concat(s.exitedVoters(), s.deadVoters(keepingData))
 	deadlocked := s.isDeadlocked(voters)
 	if !deadlocked && safeDecision(s.countVoters(m.cluster, voters)) != quorum.Recover {
 		s.presumedLost = s.deadVoters(droppingData)

@@ -75,9 +75,8 @@ type Machine struct {
 	role        role      // while Joining, CatchingUp or Active
 	silences    []silence // while Leaderless or Recovering
 
-	exited        []transport.NodeID // while Leaderless or Recovering; see [survey.exitedVoters]
-	removed       []string           // the members that an uncommitted change has removed
-	formerMembers []string           // the seeds that were members
+	removed       []string // the members that an uncommitted change has removed
+	formerMembers []string // the seeds that were members
 
 	// Valid during a step.
 	now     time.Time
@@ -191,7 +190,6 @@ func (m *Machine) become(to State, reason string) {
 	if m.state == Resuming || m.state == CatchingUp || m.state == Active {
 		m.leaderlessSince = m.now
 		m.silences = nil
-		m.exited = nil
 	}
 	m.emit(Transition{From: m.state, To: to, Reason: reason})
 	m.state = to

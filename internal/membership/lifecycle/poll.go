@@ -32,6 +32,9 @@ type VoterHealth struct {
 	ID      transport.NodeID
 	Addr    string        // differs from Name if the voter moved with its data directory
 	Silence time.Duration // 0 if it responds
+	// HasRefused is set if its address has refused a connection since it last responded. The address of a pod that is
+	// being deleted does so only briefly, and then falls silent.
+	HasRefused bool
 }
 
 func names(ids []transport.NodeID) []string {

@@ -17,6 +17,7 @@ type replica struct {
 	leader         transport.NodeID
 	votingDisabled bool
 	suspendedUntil time.Time
+	refused        []transport.NodeID // see [VoterHealth.HasRefused]
 }
 
 // A log is represented by its last position, and by the state that its entries add up to.
@@ -54,6 +55,7 @@ func (w *world) send(n *node, id transport.NodeID) *node {
 	if to == nil || to.cluster != n.cluster {
 		return nil
 	}
+	n.refused, to.refused = without(n.refused, id), without(to.refused, n.ID)
 	return to
 }
 

@@ -353,6 +353,13 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 			if id != n.ID && p.at(id.Name()).ID != id {
 				v.Silence = w.now.Sub(n.machine.leaderlessSince)
 			}
+			outcome := p.at(id.Name()).Outcome
+			if outcome == Refused {
+				n.refused = with(n.refused, id)
+			} else if outcome != Silent {
+				n.refused = without(n.refused, id)
+			}
+			v.HasRefused = slices.Contains(n.refused, id)
 			p.Voters = append(p.Voters, v)
 		}
 	}

@@ -18,7 +18,6 @@ type survey struct {
 	cluster transport.ClusterID // this node's, or 0
 	local   Observed
 
-	exited       []transport.NodeID // see [survey.exitedVoters]
 	presumedLost []transport.NodeID // see [Machine.judgeQuorum]
 }
 
@@ -116,7 +115,7 @@ func (s *survey) isLost(cluster transport.ClusterID, voter transport.NodeID) boo
 // process that has exited may return, or may have moved.
 func (s *survey) isSilent(addr string) bool {
 	o := s.at(addr).Outcome
-	hasExited := o == Refused || o == Taken || slices.Contains(names(s.exited), addr)
+	hasExited := o == Refused || o == Taken || slices.Contains(names(s.exitedVoters()), addr)
 	mayHoldLog := s.cfg.Durable || !hasExited
 	return addr != s.cfg.Self.Name() && o != Responded && mayHoldLog
 }
@@ -224,20 +223,19 @@ func (s *survey) hasYoungerCluster() bool {
 	})
 }
 
-// exitedVoters returns the voters that have refused a connection, and have not responded since. previous is the result
-// for the last poll: the address of a pod that crashes falls silent once the pod is deleted.
+// exitedVoters returns the voters that have refused a connection, and have not responded since.
 //
 // Without a data directory, such a voter is gone. A static seed is expected to restart, but DNS can list a pod that
 // never will, while its replacement waits for the cluster. A firewall can refuse connections too, so these voters count
 // as lost only if the others hold every acknowledged write.
-func (s *survey) exitedVoters(previous []transport.NodeID) (exited []transport.NodeID) {
+func (s *survey) exitedVoters() (exited []transport.NodeID) {
 	if !s.cfg.Dynamic || s.cfg.Durable {
 		return nil
 	}
-	for _, id := range s.newestVoters() {
-		outcome := s.at(id.Name()).Outcome
-		if outcome == Refused || (outcome == Silent && slices.Contains(previous, id)) {
-			exited = append(exited, id)
+	for _, v := range s.Voters {
+		outcome := s.at(v.Addr).Outcome
+		if outcome == Refused || (outcome == Silent && v.HasRefused) {
+			exited = append(exited, v.ID)
 		}
 	}
 	return exited

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -98,6 +99,8 @@ type peer struct {
 	connSeq       uint64                  // sequence number of the newest connection
 	connecting    bool                    // a goroutine is running dialLoop
 	failures      int                     // see failureCount
+	lastRemote    transport.Incarnation   // the node on the newest connection
+	refused       bool                    // a dial was refused since that connection broke
 	prevFrames    uint64                  // frames received on previous connections
 	queues        map[topic]*orderedQueue // inbound stream requests waiting to be handled
 
@@ -265,7 +268,7 @@ func (pr *peer) dialLoop() {
 		if err != nil {
 			pr.fail(err, func(req *Request) bool { return req.stream == nil })
 		}
-		again = pr.shouldRedial(err != nil)
+		again = pr.shouldRedial(err)
 	}
 }
 
@@ -278,11 +281,14 @@ func (pr *peer) failureCount() int {
 }
 
 // shouldRedial records the result of a dial, and reports whether dialLoop must continue.
-func (pr *peer) shouldRedial(failed bool) bool {
+func (pr *peer) shouldRedial(err error) bool {
 	pr.mu.Lock()
 	defer pr.mu.Unlock()
-	if failed {
+	if err != nil {
 		pr.failures++
+	}
+	if pr.conn == nil && errors.Is(err, transport.ErrRefused) {
+		pr.refused = true
 	}
 	pr.connecting = pr.conn == nil && len(pr.outstanding) > 0 && pr.pool.ctx.Err() == nil
 	return pr.connecting
@@ -323,6 +329,8 @@ func (pr *peer) swapConn(nc net.Conn, remote Sender,
 	}
 	pr.conn = c
 	pr.connSeq = connSeq
+	pr.lastRemote = remote.Incarnation
+	pr.refused = false
 	failed = make(map[*Request]error)
 	for _, id := range slices.Sorted(maps.Keys(pr.outstanding)) {
 		if err := c.bufferRequest(pr.outstanding[id]); err != nil {

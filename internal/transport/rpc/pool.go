@@ -190,6 +190,14 @@ func (p *Pool) FramesReceived(addr string) (frames uint64, from transport.Incarn
 	return pr.prevFrames + pr.conn.framesReceived.Load(), pr.conn.remote.Incarnation
 }
 
+// HasRefused reports whether a node was connected, and its address has refused a connection since.
+func (p *Pool) HasRefused(id transport.NodeID) bool {
+	pr := p.peer(id.Name(), true)
+	pr.mu.Lock()
+	defer pr.mu.Unlock()
+	return pr.refused && pr.lastRemote == id.Incarnation()
+}
+
 // Stream returns a stream to the node named addr. Once that node has been disconnected and unused for [peerTTL], Send
 // may fail with [ErrUnreachable], and the caller needs a new stream.
 func (p *Pool) Stream(addr string, to Recipient) *Stream {

@@ -337,6 +337,27 @@ func TestNodeThatCannotBeDialed(t *testing.T) {
 	})
 }
 
+func TestRefusalIsRememberedUntilTheNextConnection(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a := n.add(t, "a")
+		b := n.add(t, "b")
+		id := transport.NewNodeID("b", b.cfg.Self)
+		call(t, a, "b", "first")
+		delete(n.nodes, "b")
+		c, _ := a.peer("b", true).connection()
+		c.close(ErrClosed)
+		synctest.Wait()
+		if !a.HasRefused(id) || a.HasRefused(transport.NewNodeID("b", b.cfg.Self+1)) {
+			t.Error("want a refusal by the incarnation that was connected, and by no other")
+		}
+		n.nodes["b"] = b
+		call(t, a, "b", "again")
+		if a.HasRefused(id) {
+			t.Error("the refusal has outlasted a new connection")
+		}
+	})
+}
+
 func TestRequestMemoryIsBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *network) {
 		const acks = 32 * headerSize // unwritten acknowledgements of fragments count too
