@@ -106,6 +106,7 @@ func (l *leadership) reportedMembers() (all []quorum.Member) {
 			m.MayVote = l.mayVote(id.Name(), r.InSeeds, r.Seeds)
 			m.Available = isInService && (m.IsVoter || r.CaughtUp)
 			m.Dead = row.IsDown()
+			m.Exited = m.Dead && !row.Durable && l.cfg.Pool.HasRefused(id)
 		}
 		all = append(all, m)
 	}

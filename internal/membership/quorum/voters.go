@@ -18,6 +18,7 @@ type Member struct {
 	// up.
 	Available bool
 	Dead      bool   // unresponsive for so long that it should be replaced; implies !Available
+	Exited    bool   // it has refused a connection, and has no data directory to return with
 	LastIndex uint64 // index of its last log entry
 }
 
@@ -137,7 +138,10 @@ func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
 		return dead, ok
 	case p.MinVoters > 0: // new pods count, although they are not seeds yet
 		needsAllAlive := countLiveVoters(members) <= Majority(voters)
-		return dead, voters > p.MinVoters && (isEven || needsAllAlive)
+		isSurplus := voters > p.MinVoters && (isEven || (needsAllAlive && dead.Exited))
+		// Otherwise the next crash in a pair would be that of a majority.
+		wasThirdOfPair := voters == MinFaultTolerant && dead.Exited && !dead.MayVote
+		return dead, isSurplus || wasThirdOfPair
 	}
 	return dead, isEven && seeds >= max(p.Seeds, MinFaultTolerant)
 }

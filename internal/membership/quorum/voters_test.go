@@ -114,7 +114,11 @@ func TestUnlistedMembersKeepThreeVotersAlive(t *testing.T) {
 		"aVD bV cV dV eV xU":  "",
 		"aV bV c xVU":         "+c -x",
 		"aVD xVU yVU zU":      "+z -a",
-		"aVD bVD cV dV eV xU": "-a -b",
+		"aVD bVD cV dV eV xU": "",
+		"aVE bVE cV dV eV":    "-a -b",
+		"aV bV xVEU":          "-x",
+		"aV bV xVDU":          "",
+		"aV bV cVE":           "",
 	} {
 		if got := strings.Join(settle(t, policy, parseMembers(members)), " "); got != want {
 			t.Errorf("%s: the changes are %q, want %q", members, got, want)
@@ -147,13 +151,13 @@ func TestNoDemotionWhileAVoterIsUnresponsive(t *testing.T) {
 }
 
 // parseMembers reads one word per member, whose first letter is its ID: "a" is a healthy seed, and
-// the flags are V for a voter, D for dead, S for silent or stopping, and U for not in the seeds.
+// the flags are V for a voter, D for dead, E for exited, S for silent or stopping, and U for not in the seeds.
 func parseMembers(words string) (members []Member) {
 	for word := range strings.FieldsSeq(words) {
 		has := func(flags string) bool { return strings.ContainsAny(word, flags) }
 		members = append(members,
-			Member{ID: transport.NodeID(word[:1]), IsVoter: has("V"), Dead: has("D"),
-				Available: !has("DS"), MayVote: !has("U")})
+			Member{ID: transport.NodeID(word[:1]), IsVoter: has("V"), Dead: has("DE"), Exited: has("E"),
+				Available: !has("DES"), MayVote: !has("U")})
 	}
 	return members
 }

@@ -99,6 +99,7 @@ func (n *node) deletePod(closes bool) {
 		n.stop()
 	} else {
 		n.crash(false)
+		time.Sleep(200 * time.Millisecond) // the network of a pod outlasts its process
 	}
 	if addr.IsValid() {
 		n.blackholed[addr] = true
