@@ -6,6 +6,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/store"
@@ -46,7 +47,7 @@ func (m *Replicated) Len() int {
 // All walks the unexpired entries on this node.
 func (m *Replicated) All() Walk {
 	return Walk{"reading all entries", m.local, func(visit func(group.Entry) bool) error {
-		if m.local.Table.Is(m.Target.Type) {
+		if m.Store.node.IsServing() && m.local.Table.Is(m.Target.Type) {
 			hides := m.local.hider()
 			m.local.Table.Walk(func(e *store.Entry, v *store.Value) bool {
 				v = unexpired(m.Store.node, e, v)
@@ -79,6 +80,9 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 	}
 	if err != nil {
 		return err
+	}
+	if g != (node.Guarantee{}) {
+		m.Store.ensureServing(ctx)
 	}
 	resets := n.Reads.Resets()
 	if err := n.Readiness.Readable(); err != nil {
