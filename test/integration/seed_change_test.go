@@ -124,24 +124,25 @@ func TestJobWithPodNameExits(t *testing.T) {
 }
 
 // A pod joins while the SRV record still resolves to its previous address. The record contains a longer form of
-// the pod's name, so the pod must query it to learn that it is in the seeds and may be promoted.
+// the pod's name, so the pod must query it to learn that it is in the seeds and may be promoted. Three others vote
+// already.
 func TestPodIsPromotedOnceDNSIsCorrected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		dns := &fakeResolver{services: map[string][]string{"shop": {"node-1.shop.svc", "node-2.shop.svc",
-			"node-3.shop.svc"}}}
+			"node-3.shop.svc", "node-4.shop.svc"}}}
 		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
 			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns)))
-		for i, addr := range []string{pod(1), pod(2), pod(4)} {
+		for i, addr := range []string{pod(1), pod(2), pod(3), pod(5)} {
 			short := fmt.Sprintf("node-%d.shop", i+1)
 			dns.set(short, addr)
 			dns.set(short+".svc", pod(i+1))
 			c.Start(addr, imdgo.WithAdvertiseAddr(short))
 		}
 		c.WaitReady()
-		role := func() string { return result(c.Node(pod(4)).Cache.Stats().Role) }
+		role := func() string { return result(c.Node(pod(5)).Cache.Stats().Role) }
 		wantResults(t, role(), result(monitor.RoleNonVoter))
-		dns.set("node-3.shop.svc", pod(4))
+		dns.set("node-4.shop.svc", pod(5))
 		time.Sleep(15 * time.Second)
 		wantResults(t, role(), result(monitor.RoleFollower))
 	})

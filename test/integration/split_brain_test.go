@@ -909,7 +909,7 @@ func TestQuorumLostProblemGivesAdvice(t *testing.T) {
 		durable, unclean bool
 		want             string
 	}{
-		{nodes: 2, missing: 1, want: "nothing is lost. If their machines are permanently lost, first call"},
+		{nodes: 2, missing: 1, want: "nothing is lost. With a third"},
 		{nodes: 2, missing: 1, want: "With a third member, writes continue"},
 		{nodes: 3, missing: 2, want: "the cache restarts empty"},
 		{nodes: 3, missing: 2, unclean: true, want: "the cache continues with the newest remaining entries"},
