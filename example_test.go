@@ -228,20 +228,6 @@ func ExampleCluster_TransferLeadership() {
 	// Output: <nil>
 }
 
-// A deployment drains a node before stopping its process. Drain rejects the request if, as here,
-// there is no other node.
-func ExampleCluster_Drain() {
-	cache := newCache()
-	defer cache.Close()
-	if err := cache.WaitReady(context.Background()); err != nil {
-		log.Fatal(err)
-	}
-
-	err := cache.Cluster().Drain(context.Background(), cache.Stats().NodeID)
-	fmt.Println(errors.Is(err, imdgo.ErrRejected))
-	// Output: true
-}
-
 // This example removes all unreachable members. Do that only if their machines are permanently
 // gone.
 func ExampleCluster_Remove() {

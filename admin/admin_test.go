@@ -271,7 +271,6 @@ func TestMemberOperations(t *testing.T) {
 		c.do("POST /v1/members/~any:transfer", "", 204)
 		c.do("DELETE /v1/members/"+id, "", 409) // it is reachable
 		c.do("POST /v1/verify", "", 200)
-		c.do("POST /v1/members/"+id+":drain", "", 204)
 		cluster.Kill(other.Name)
 		var now openapi.Status
 		imdgotest.Eventually(t, 10*time.Second, func() error {
@@ -327,9 +326,8 @@ func TestProbesDuringOutages(t *testing.T) {
 		if _, body := c.do("PUT /v1/maps/~default/entries/k", "1", 503); !strings.Contains(body, `"applied":"no"`) {
 			t.Error(body)
 		}
-		cluster.Heal()
-		cluster.WaitReady()
-		check(t, n1.Cache.Cluster().Drain(context.Background(), n1.Cache.Stats().NodeID))
+		cluster.Kill("n1")
+		c = newClient(t, Handler(cluster.Start("n1").Cache)) // still isolated, so it cannot join
 		c.do("GET /readyz", "", 503)
 		c.do("GET /livez", "", 200)
 		cluster.Stop("n1")

@@ -28,14 +28,10 @@ export function members() {
 function actions(m) {
   if (!hasRole('admin') || !leader()) return null
   if (m.error) return h('button.button', { onclick: () => remove(m) }, 'Remove…')
-  return [
-    m.role === 'leader'
-      ? data.members.length > 1 &&
-        h('button.button', { onclick: () => transfer('~any', `Transfer leadership away from ${m.name}?`, 'Another member') }, 'Transfer…')
-      : m.role === 'follower' && h('button.button', { onclick: () => transfer(m.node_id, `Make ${m.name} the leader?`, m.name) }, 'Make leader…'),
-    ' ',
-    h('button.button', { onclick: () => drain(m), disabled: !m.safe_to_stop, title: m.safe_to_stop ? null : m.stop_blocker }, 'Drain…'),
-  ]
+  if (m.role === 'leader' && data.members.length > 1)
+    return h('button.button', { onclick: () => transfer('~any', `Transfer leadership away from ${m.name}?`, 'Another member') }, 'Transfer…')
+  if (m.role === 'follower') return h('button.button', { onclick: () => transfer(m.node_id, `Make ${m.name} the leader?`, m.name) }, 'Make leader…')
+  return null
 }
 
 const transfer = (id, title, successor) =>
@@ -46,29 +42,6 @@ const transfer = (id, title, successor) =>
     async act() {
       await post(memberPath(id) + ':transfer')
       return id === '~any' ? 'Transferred leadership.' : nameOf(id) + ' is now the leader.'
-    },
-  })
-
-const drain = m =>
-  confirm({
-    title: `Drain ${m.name}?`,
-    text: [
-      'The member transfers its leadership and its partition replicas. Its /readyz probe starts to fail, so load balancers stop sending it requests.',
-      [
-        'Stop its process within 15 minutes. ',
-        h('b', 'Otherwise the member returns to service automatically'),
-        '. Its local reads work until then.',
-      ],
-      data.members.length > 2
-        ? ''
-        : h('b', 'Only one other member stays in service. If both processes stop and have no data directories, the entries are lost.'),
-    ],
-    button: 'Drain',
-    danger: true,
-    word: m.name,
-    async act() {
-      await post(memberPath(m.node_id) + ':drain', { seconds: 70 })
-      return m.name + ' is drained.'
     },
   })
 

@@ -235,7 +235,7 @@ func TestInspectionCommands(t *testing.T) {
 			t.Errorf("imdgo %s -json printed invalid JSON: %q", verb, out)
 		}
 	}
-	wantOutput(t, "drain unknown", exitNotFound, "", "unknown")
+	wantOutput(t, "remove unknown", exitNotFound, "", "unknown")
 	wantOutput(t, "transfer", exitFailed, "", "rejected")
 }
 

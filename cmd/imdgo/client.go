@@ -154,10 +154,10 @@ type request struct {
 }
 
 const (
-	// readTimeout and writeTimeout bound a read request and a write request. The slowest write, a drain,
-	// takes up to a minute.
+	// readTimeout and writeTimeout bound a read request and a write request. A member gives up after 10 s,
+	// and a write waits longer for its response, without which the outcome is unknown.
 	readTimeout  = 12 * time.Second
-	writeTimeout = 75 * time.Second
+	writeTimeout = 30 * time.Second
 	dialTimeout  = 5 * time.Second
 	// maxResponse exceeds the JSON size of the largest value.
 	maxResponse = 256 << 20

@@ -61,7 +61,6 @@ var invocations = []invocation{
 		return !e.ExpiresAt.IsZero()
 	}},
 	{line: "transfer n2", applied: func(c *imdgo.Cache) bool { return strings.HasPrefix(c.Stats().Leader, "n2") }},
-	{line: "drain n1", applied: func(c *imdgo.Cache) bool { return c.Readable() != nil }},
 	{line: "remove n3", prepare: func(c *imdgotest.Cluster) { c.Kill("n3") },
 		applied: func(c *imdgo.Cache) bool { return len(c.Cluster().Members()) == 2 }},
 	{line: "recover n1", prepare: loseQuorum, applied: func(c *imdgo.Cache) bool { return c.Stats().Leader != "" }},
@@ -317,7 +316,6 @@ func TestEveryNameOfAMemberWorks(t *testing.T) {
 				}
 			}
 			do("transfer cache-1")
-			do("drain cache-2")
 			c.Kill(hosts[2])
 			do("remove cache-2")
 			c.Kill(hosts[1])

@@ -28,8 +28,6 @@ func TestGoldenMessages(t *testing.T) {
 	golden.Method(t, "upgrade", methodUpgrade)
 	golden.Method(t, "transfer", methodTransfer)
 	golden.Method(t, "remove", methodRemove)
-	golden.Method(t, "drain", methodDrain)
-	golden.Method(t, "drain-turn", methodDrainLock)
 	golden.Bytes(t, "numbers", fmt.Appendln(nil, rpc.KindMembership, lifecycle.RecoverManual, lifecycle.RecoverClean,
 		lifecycle.RecoverNewestLog))
 	golden.Bytes(t, "states", fmt.Appendf(nil, "%d\n", []lifecycle.State{lifecycle.Discovering, lifecycle.Promised,

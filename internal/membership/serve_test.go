@@ -41,8 +41,7 @@ func FuzzMessages(f *testing.F) {
 	})
 }
 
-// Only the connection identifies the sender, so no member can lower another's memory budget, drain it, or
-// have it demoted.
+// Only the connection identifies the sender, so no member can lower another's memory budget or have it demoted.
 func TestSenderIdentityCannotBeSpoofed(t *testing.T) {
 	for _, method := range methods(t) {
 		identity := map[string]any{"Name": "victim:1", "name": "victim:1", "Incarnation": 7, "incarnation": 7}

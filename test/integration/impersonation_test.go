@@ -18,8 +18,8 @@ import (
 )
 
 // A non-member sends requests that impersonate each member, claiming that its budget is tiny, that it is
-// about to close, and that an operator is draining it. They have no effect, because only the connection
-// identifies the sender.
+// about to close, and that an operator is transferring the leadership. They have no effect, because only the
+// connection identifies the sender.
 func TestNonMemberCannotImpersonateMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -45,9 +45,9 @@ func TestNonMemberCannotImpersonateMember(t *testing.T) {
 			for _, to := range c.Nodes() {
 				addr, _, _ := strings.Cut(to.Cache.Stats().NodeID, "/")
 				for method, fields := range map[string]map[string]any{
-					"status": {},
-					"demote": {},
-					"drain":  {"target": to.Cache.Stats().NodeID},
+					"status":   {},
+					"demote":   {},
+					"transfer": {"target": to.Cache.Stats().NodeID},
 				} {
 					fields["noSeeds"] = true
 					number := outsider.request(rpc.KindMembership, method, fields)[0]
@@ -60,7 +60,7 @@ func TestNonMemberCannotImpersonateMember(t *testing.T) {
 					ok(t, err)
 					var r membership.Ack
 					ok(t, msgpack.Unmarshal(b, &r))
-					if r.Cluster == 0 || method == "drain" && !strings.Contains(r.Reason, "not a member") {
+					if r.Cluster == 0 || method == "transfer" && !strings.Contains(r.Reason, "not a member") {
 						t.Errorf("%s impersonating %s: %+v", method, id, r)
 					}
 				}

@@ -286,15 +286,11 @@ func TestProblemsReflectFaults(t *testing.T) {
 		for _, n := range c.Nodes() {
 			wantProblems(t, n, "")
 		}
-		n1, n2 := c.Node("n1"), c.Node("n2")
+		n1 := c.Node("n1")
 		c.Skew("n3", time.Minute)
 		wantProblems(t, n1, "clock_skew")
 		c.Skew("n3", 0)
 		wantProblems(t, n1, "")
-		ok(t, n1.Cache.Cluster().Drain(ctx, n2.Cache.Stats().NodeID))
-		wantProblems(t, n1, "member_drained")
-		c.Restart("n2")
-		c.WaitReady()
 		c.Isolate("n3")
 		wantProblems(t, n1, "member_unreachable quorum_at_risk")
 		c.Isolate("n2")

@@ -18,6 +18,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 func openPartitioned[V any](t *testing.T, cache *imdgo.Cache, name string,
@@ -254,12 +255,11 @@ func TestNodesClosingTogetherTransferSoleReplicas(t *testing.T) {
 	})
 }
 
-// startCounters increments counters in a partitioned map from all nodes until stop is called. No call may
+// startCounters increments counters in a partitioned map from the nodes until stop is called. No call may
 // fail.
-func startCounters(t *testing.T, c *imdgotest.Cluster, counters int) (stop func()) {
+func startCounters(t *testing.T, nodes []*imdgotest.Node, counters int) (stop func()) {
 	var running sync.WaitGroup
 	var stopped atomic.Bool
-	nodes := c.Nodes()
 	for i := range counters {
 		m := openPartitioned[int](t, nodes[i%len(nodes)].Cache, "m")
 		running.Go(func() {
@@ -284,7 +284,7 @@ func TestNodesJoinAndLeaveUnderLoad(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
-		stop := startCounters(t, c, 24)
+		stop := startCounters(t, c.Nodes(), 24)
 		for _, name := range []string{"n4", "n5", "n6"} {
 			c.Start(name)
 			c.WaitReady()
@@ -304,6 +304,77 @@ func TestNodesJoinAndLeaveUnderLoad(t *testing.T) {
 			c.WaitReady()
 		}
 		stop()
+	})
+}
+
+// The leader, which holds the only replica of some partitions, departs while the other nodes increment counters.
+// No call fails, and no increment is lost.
+func TestCloseAndLeaveHandOverLeadershipAndReplicas(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for name, depart := range map[string]func(*imdgotest.Cluster){
+		"Close": func(c *imdgotest.Cluster) { c.Stop("n4") },
+		"Leave": func(c *imdgotest.Cluster) { c.Leave("n4") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {
+				opts = append(opts, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
+				c := imdgotest.NewCluster(t, 4, opts...)
+				stop := startCounters(t, c.Nodes()[:3], 6)
+				defer stop()
+				observer := c.Node("n1").Cache
+				departing := nodeID(c.Node("n4"))
+				isHeld := func(p monitor.Partition) bool { return slices.Contains(p.Replicas, departing) }
+				eventually(t, "n4 holds a replica", func() bool {
+					return slices.ContainsFunc(observer.Cluster().Partitions(), isHeld)
+				})
+				ok(t, observer.Cluster().TransferLeadership(ctx, departing))
+
+				depart(c)
+				isLeader := func(n *imdgotest.Node) bool { return n.Cache.Stats().Role == monitor.RoleLeader }
+				if !slices.ContainsFunc(c.Nodes(), isLeader) {
+					t.Error("the leader has stopped without a successor")
+				}
+				time.Sleep(maxStatsAge)
+				for _, p := range observer.Cluster().Partitions() {
+					if isHeld(p) || len(p.Replicas) != 1 || p.Lost != 0 {
+						t.Errorf("partition was not handed over: %+v", p)
+					}
+				}
+			})
+		})
+	}
+}
+
+// The leaving node holds the only replicas of some partitions after another node dies, and hands them over.
+func TestPartitionsOfLeavingNodeSurviveACrash(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 4)
+		m := openPartitioned[int](t, c.Leader().Cache, "m")
+		for i := range 60 {
+			ok(t, m.Set(ctx, fmt.Sprint(i), i))
+		}
+		c.WaitReady()
+		var followers []string // the two that hold a partition
+		eventually(t, "a partition has no replica on the leader", func() bool {
+			for _, p := range c.Leader().Cache.Cluster().Partitions() {
+				if !slices.Contains(p.Replicas, nodeID(c.Leader())) {
+					followers = p.Replicas
+				}
+			}
+			return len(followers) == 2
+		})
+		leaving, _, _ := strings.Cut(followers[0], ":")
+		dead, _, _ := strings.Cut(followers[1], ":")
+		c.Kill(dead)
+		c.Leave(leaving)
+		for i := range 60 {
+			if n, err := m.Get(ctx, fmt.Sprint(i)); n != i || err != nil {
+				t.Errorf("Get(%d) = %d, %v", i, n, err)
+			}
+			ok(t, m.Set(ctx, fmt.Sprint(i), -i))
+		}
 	})
 }
 

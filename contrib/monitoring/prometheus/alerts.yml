@@ -48,7 +48,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot serve imdgo reads: it is still catching up, or it is drained."
+          summary: "{{ $labels.instance }} cannot serve imdgo reads: it is still joining or catching up."
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#not_readable
 
       - alert: ImdgoMemberUnreachable

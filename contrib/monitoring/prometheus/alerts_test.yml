@@ -186,7 +186,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: shop, instance: b}
             exp_annotations:
-              summary: "b cannot serve imdgo reads: it is still catching up, or it is drained."
+              summary: "b cannot serve imdgo reads: it is still joining or catching up."
               runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#not_readable
   - name: a member restarts, and later stays unreachable
     interval: 1m

@@ -25,7 +25,7 @@ type Peer struct {
 	KnowsSender     bool // that configuration includes this node
 	Durable         bool // it uses a data directory
 	HasNewerData    bool // that directory holds data of a newer release
-	OutOfService    bool // it is catching up, is stopping, or is drained
+	OutOfService    bool // it is catching up or stopping
 	UncleanRecovery bool // it holds data, and would recover it even if acknowledged writes are lost
 }
 

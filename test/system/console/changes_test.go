@@ -244,12 +244,6 @@ func TestMemberOperations(t *testing.T) {
 	p.waitForText("Reads continue on the remaining members")
 
 	p.open("#members")
-	act("n4", "Drain")
-	p.waitForText("Stop its process within 15 minutes")
-	p.fill("#word", "n4")
-	p.click("Drain")
-	p.waitForText("n4 is drained")
-
 	c.Kill("n3")
 	p.waitForText("n3 is unreachable")
 	act("n3", "Remove")

@@ -81,7 +81,7 @@ func pagesFit(t *testing.T, kind, mapName string, hosts ...string) {
 		p.checkFit(kind + name)
 	}
 	p.open("#members")
-	p.click("Drain")
+	p.click("Make leader")
 	p.checkFit(kind + "dialog")
 	p.click("Cancel")
 	c.Isolate(hosts[0])
@@ -137,7 +137,7 @@ func TestUnusualEventsAreShown(t *testing.T) {
 	defer c.Close()
 	p := browse(t, serveConsole(t, c), 1440, 900)
 	// Known and unknown names alternate, so the overview shows both, however the timestamps order the events.
-	names := []string{"entry_set", "constructor", "drain_requested", "__proto__", "leadership_transferred", "toString",
+	names := []string{"entry_set", "constructor", "removal_requested", "__proto__", "leadership_transferred", "toString",
 		"map_cleared"}
 	for _, name := range names {
 		manage.Of(c).AddEvent(slog.LevelInfo, name, "a deployment", nil)
@@ -147,7 +147,7 @@ func TestUnusualEventsAreShown(t *testing.T) {
 	p.open("#overview") // shows only the latest events
 	p.waitForText("a deployment")
 	p.open("#events")
-	p.waitForText("a deployment", "odd details", "a client set an entry", "a client drained a member")
+	p.waitForText("a deployment", "odd details", "a client set an entry", "a client removed a member")
 }
 
 func TestEmptyCluster(t *testing.T) {

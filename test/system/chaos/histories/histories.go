@@ -175,7 +175,6 @@ func (p *planner) run(only []int) (numbers []int, kinds map[string]int) {
 			if e.kind != "" {
 				kinds[e.kind]++
 				if in := e.service.intact(); in != nil && time.Since(last) >= maxLag {
-					e.harmless = e.harmless && !in.dependsOn(e.zone)
 					checkLast = func() { in.check(e) }
 				}
 			}
@@ -227,7 +226,7 @@ func (p *planner) repair() {
 				if p.replacesPods() { // it cannot restart, or its deletion was skipped; see Config.Only
 					s.unlist([]*node{n})
 				}
-			} else if (!p.replacesPods() && !slices.Equal(n.currentSeeds, s.seeds)) || n.isDrained() {
+			} else if !p.replacesPods() && !slices.Equal(n.currentSeeds, s.seeds) {
 				n.stop()
 			}
 		}

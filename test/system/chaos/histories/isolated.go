@@ -3,8 +3,6 @@ package histories
 import (
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -38,7 +36,7 @@ func (s *service) intact() *intact {
 	in := &intact{service: s, at: now, processes: map[*node]*imdgo.Cache{}}
 	for _, n := range s.seeds {
 		cache := n.process()
-		if cache == nil || (cache.Readable() != nil && !n.isDrained()) {
+		if cache == nil || cache.Readable() != nil {
 			return nil
 		}
 		cluster, _ := incarnation(cache)
@@ -58,23 +56,6 @@ func (s *service) intact() *intact {
 		}
 	}
 	return in
-}
-
-// dependsOn reports whether the cluster is allowed to lose its quorum if zone fails. That is the case if
-// a drain keeps the voters from being spread more evenly, and the cluster reports this as a problem. The drained
-// member is then alone in its zone, or a voter, beside which no live voter is demoted.
-func (in *intact) dependsOn(zone string) bool {
-	isReported := func(p monitor.Problem) bool {
-		return p.Name == "quorum_zone_dependent" && strings.Contains(p.Text, strconv.Quote(zone))
-	}
-	for n, cache := range in.processes {
-		isAlone := !slices.ContainsFunc(in.seeds, func(o *node) bool { return o != n && o.zone == n.zone })
-		blocks := isAlone || cache.Stats().Role == monitor.RoleFollower
-		if n.isDrained() && blocks && slices.ContainsFunc(cache.Cluster().Problems(), isReported) {
-			return true
-		}
-	}
-	return false
 }
 
 // check verifies how the service handled an event. Call it before the next event.

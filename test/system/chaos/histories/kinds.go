@@ -59,11 +59,6 @@ var isolatedKinds = []kind{
 	crashes, crashes,
 	{"machine with all extra processes fails", (*planner).failSeedAndExtras},
 	{"zone fails", (*planner).failZone},
-	{"all members drained", func(p *planner, s *service) bool {
-		isFirst := !s.drained // a drain lasts for 15 minutes
-		s.drained = true
-		return isFirst && s.isStatic() && p.add("operators drain all members of "+s.title(), s.drainAll)
-	}},
 }
 
 // join plans the start of an extra process: a node that is not in the seed list.
@@ -89,7 +84,6 @@ func (p *planner) failZone(s *service) bool {
 	inZone := slices.DeleteFunc(slices.Clone(s.seeds), func(n *node) bool { return n.zone != zone })
 	harmless := s.targetVoters()%2 == 1 || 2*len(inZone) < len(s.seeds)
 	p.failMachines(fmt.Sprintf("%s fails, with %s", zone, namesOf(all)), all, harmless)
-	p.last().zone = zone
 	return true
 }
 

@@ -2,8 +2,6 @@ package histories
 
 import (
 	"context"
-	"strings"
-	"sync"
 	"time"
 )
 
@@ -35,37 +33,4 @@ func (n *node) recoverAlone() {
 		case <-ctx.Done():
 		}
 	}
-}
-
-// drainAll tries to drain all members concurrently, if the service is healthy. At most one drain may succeed.
-func (s *service) drainAll() {
-	in := s.intact()
-	if in == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
-	defer cancel()
-	var operators sync.WaitGroup
-	for _, cache := range in.processes {
-		operators.Go(func() { _ = cache.Cluster().Drain(ctx, cache.Stats().NodeID) }) // all but one time out
-	}
-	operators.Wait()
-	var drained []*node
-	for _, n := range s.seeds {
-		if n.isDrained() {
-			drained = append(drained, n)
-		}
-	}
-	if len(drained) > 1 {
-		s.fail("several drains in %s: %s are out of service at the same time", s.title(), namesOf(drained))
-	}
-}
-
-func (n *node) isDrained() bool {
-	cache := n.process()
-	if cache == nil {
-		return false
-	}
-	err := cache.Readable()
-	return err != nil && strings.Contains(err.Error(), "out of service")
 }

@@ -19,9 +19,8 @@ type event struct {
 	// the events in stepEvents.
 	pause    time.Duration
 	steps    int
-	harmless bool   // a service that was healthy before the event must keep accepting writes
-	zone     string // the zone that fails, if any
-	restarts bool   // processes crash and restart immediately, and nothing else happens
+	harmless bool // a service that was healthy before the event must keep accepting writes
+	restarts bool // processes crash and restart immediately, and nothing else happens
 }
 
 // planner generates the events. It tracks which nodes are running at each point of the plan.

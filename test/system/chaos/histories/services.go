@@ -86,7 +86,6 @@ type service struct {
 	seedRemoved     bool // a seed has been removed
 	mixedSeeds      bool // the nodes started with two different seed lists, and no deployment has followed yet
 	seedsChange     bool // the seeds change during the history
-	drained         bool // the plan already contains a drain of all members
 	uncleanRecovery bool
 	maxVoters       int
 	voterDrops      []span // periods in which Close or Recover may have deliberately removed a voter
