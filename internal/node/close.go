@@ -178,8 +178,8 @@ func (n *Node) transferReplicas(ctx context.Context, all bool) error {
 	}
 	err := partition.ErrPartialTransfer
 	for tries := len(n.partitions.All()); tries > 0 && errors.Is(err, partition.ErrPartialTransfer); tries-- {
-		drainCtx, cancel := n.metadata.Writes.WithTimeout(ctx)
-		err = n.partitions.Drain(drainCtx, all)
+		attemptCtx, cancel := n.metadata.Writes.WithTimeout(ctx)
+		err = n.partitions.HandOver(attemptCtx, all)
 		cancel()
 	}
 	if err != nil {

@@ -95,14 +95,14 @@ func (p *Partitions) WaitReady(ctx context.Context) error {
 }
 
 const (
-	// drainPollInterval is how often a draining node checks whether it may stop.
-	drainPollInterval = 5 * time.Millisecond
-	// drainLeaderTimeout is how long a draining node waits for the metadata leader to respond, unless it
+	// handOverPollInterval is how often a leaving node checks whether it may stop.
+	handOverPollInterval = 5 * time.Millisecond
+	// handOverLeaderTimeout is how long a leaving node waits for the metadata leader to respond, unless it
 	// holds the only replica of a partition.
-	drainLeaderTimeout = 500 * time.Millisecond
+	handOverLeaderTimeout = 500 * time.Millisecond
 )
 
-// Errors that Drain wraps.
+// Errors that HandOver wraps.
 var (
 	// ErrPartialTransfer means that ctx expired after some, but not all, of the node's replicas had been
 	// transferred.
@@ -111,10 +111,10 @@ var (
 	ErrLastReplicas = errors.New("no other node took over the last replicas of some partitions")
 )
 
-// Drain requests that the metadata leader move this node's replicas to other nodes. It returns when they have
+// HandOver requests that the metadata leader move this node's replicas to other nodes. It returns when they have
 // moved, when all other nodes are leaving too, or when ctx is done. Unless waitForAll is set, it waits only
 // for the partitions that could not continue without this node.
-func (p *Partitions) Drain(ctx context.Context, waitForAll bool) error {
+func (p *Partitions) HandOver(ctx context.Context, waitForAll bool) error {
 	m := p.member.Load()
 	if m == nil {
 		return nil
@@ -142,12 +142,12 @@ func (p *Partitions) Drain(ctx context.Context, waitForAll bool) error {
 		r, err := callLeader(ctx, p, methodLeave, leaveRequest{Node: p.self(m)})
 		maxHeld = max(maxHeld, held)
 		// Even with held == 0, the leader may be about to assign this node a partition.
-		isDrained := r.AtRisk == 0 && (!waitForAll || held == 0)
+		mayStop := r.AtRisk == 0 && (!waitForAll || held == 0)
 		needsLeader := soleReplicas > 0 || waitForAll
 		switch {
-		case err == nil && (r.AllLeaving || isDrained):
+		case err == nil && (r.AllLeaving || mayStop):
 			return nil
-		case err != nil && !needsLeader && time.Since(start) > drainLeaderTimeout:
+		case err != nil && !needsLeader && time.Since(start) > handOverLeaderTimeout:
 			return nil
 		case ctx.Err() != nil && held < maxHeld:
 			return fmt.Errorf("transferring %d partitions: %w; %w", held, ctx.Err(), ErrPartialTransfer)
@@ -156,6 +156,6 @@ func (p *Partitions) Drain(ctx context.Context, waitForAll bool) error {
 		case ctx.Err() != nil:
 			return fmt.Errorf("transferring %d partitions: %w", held, ctx.Err())
 		}
-		wait.Sleep(ctx, drainPollInterval)
+		wait.Sleep(ctx, handOverPollInterval)
 	}
 }

@@ -14,15 +14,15 @@ import (
 // clusterView holds what the coordinator observes and decides in one round. Nodes are identified by their
 // [processID]. An epoch is one Raft group for a partition, with a fixed set of voters.
 type clusterView struct {
-	healthTable   *health.Table
-	liveNodes     []placement.Member             // healthy nodes, plus the slow ones that requiredSlowMembers returns
-	slowNodes     []processID                    // nodes that the health table marks as slow
-	badLinkNodes  []processID                    // nodes that should not lead, because a peer cannot reach them
-	replicas      map[processID][]health.Replica // the replicas of each live node
-	shares        map[processID]shares           // the memory budget of each live node
-	drainingNodes []processID                    // live nodes that are shutting down
-	wantNodes     [][]processID                  // by partition: the nodes that should hold it
-	needNewEpoch  []int                          // the partitions that need a new epoch
+	healthTable  *health.Table
+	liveNodes    []placement.Member             // healthy nodes, plus the slow ones that requiredSlowMembers returns
+	slowNodes    []processID                    // nodes that the health table marks as slow
+	badLinkNodes []processID                    // nodes that should not lead, because a peer cannot reach them
+	replicas     map[processID][]health.Replica // the replicas of each live node
+	shares       map[processID]shares           // the memory budget of each live node
+	leavingNodes []processID                    // live nodes that are shutting down
+	wantNodes    [][]processID                  // by partition: the nodes that should hold it
+	needNewEpoch []int                          // the partitions that need a new epoch
 
 	memory          *placement.Memory    // allocates memory for all cache entries
 	pinnedMemory    *placement.Memory    // allocates memory for pinned (non-evictable) cache entries
@@ -53,8 +53,8 @@ func newClusterView(members *health.Table, required []transport.NodeID) *cluster
 			}
 		}
 		cv.liveNodes = append(cv.liveNodes, placement.Member{ID: id, Zone: row.Zone})
-		if h.Draining {
-			cv.drainingNodes = append(cv.drainingNodes, id)
+		if h.Leaving {
+			cv.leavingNodes = append(cv.leavingNodes, id)
 		}
 		if row.BadLink {
 			cv.badLinkNodes = append(cv.badLinkNodes, id)
@@ -86,7 +86,7 @@ func (cv *clusterView) requiredSlowMembers(t *placementTable) (servers []transpo
 		replicas := cv.healthTable.Row(node.Node()).Report.Partitions.Replicas
 		holds := slices.ContainsFunc(t.Rows, func(r row) bool { return r.isVoter(node) }) ||
 			slices.ContainsFunc(replicas, func(c health.Replica) bool { return c.Retained })
-		if (holds && !urgent) || len(cv.drainingNodes) == len(cv.liveNodes) {
+		if (holds && !urgent) || len(cv.leavingNodes) == len(cv.liveNodes) {
 			servers = append(servers, node.Node())
 		}
 	}
@@ -109,10 +109,10 @@ func (cv *clusterView) avoidBadLinks(t *placementTable) {
 	}
 }
 
-// eligibleNodes returns the nodes that should hold replicas: the live nodes that are neither slow nor draining.
-// If there are none, it includes slow nodes, and then draining ones.
+// eligibleNodes returns the nodes that should hold replicas: the live nodes that are neither slow nor leaving.
+// If there are none, it includes slow nodes, and then leaving ones.
 func (cv *clusterView) eligibleNodes() []placement.Member {
-	for _, out := range [][]processID{slices.Concat(cv.drainingNodes, cv.slowNodes), cv.drainingNodes} {
+	for _, out := range [][]processID{slices.Concat(cv.leavingNodes, cv.slowNodes), cv.leavingNodes} {
 		isOut := func(m placement.Member) bool { return slices.Contains(out, m.ID) }
 		if staying := slices.DeleteFunc(slices.Clone(cv.liveNodes), isOut); len(staying) > 0 {
 			return staying

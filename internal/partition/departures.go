@@ -46,7 +46,7 @@ func (d *departures) update(round int, cv *clusterView) {
 	d.pendingVoters = nil
 	d.hasSpareNode = slices.ContainsFunc(cv.slowNodes, func(node processID) bool { return !cv.isLive(node) })
 	for _, m := range cv.liveNodes {
-		if _, responded := cv.replicas[m.ID]; !responded || slices.Contains(cv.drainingNodes, m.ID) {
+		if _, responded := cv.replicas[m.ID]; !responded || slices.Contains(cv.leavingNodes, m.ID) {
 			continue // a closing node may still respond to pings
 		}
 		if announcedIn, ok := d.leaving[m.ID]; ok && announcedIn >= round {

@@ -360,10 +360,10 @@ func (p *Partitions) ReplicaStats() health.ReplicaStats {
 	p.changeMemory(func(m *budgetInputs) { m.hasPartitions = true })
 	total := p.cfg.Metadata.Budget().Total
 	h := health.ReplicaStats{
-		Process:  p.storage.process(m),
-		Total:    total,
-		Budget:   p.partitionedBytes(total),
-		Draining: m.IsOutOfService(),
+		Process: p.storage.process(m),
+		Total:   total,
+		Budget:  p.partitionedBytes(total),
+		Leaving: m.IsOutOfService(),
 	}
 	for _, part := range p.All() {
 		h.Replicas = append(h.Replicas, part.status())

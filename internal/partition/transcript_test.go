@@ -66,16 +66,16 @@ func newTestCluster(t *testing.T) *testCluster {
 
 // testCluster is a cluster of nodes with one-letter names. Its metadata leader holds no replicas.
 type testCluster struct {
-	t                 *testing.T
-	net               rpctest.Net
-	metadata          *process
-	leader            *coordinator
-	nodes             map[string]*process
-	health            map[string]health.Health
-	draining, badLink string // the node that is draining, and the one with a bad link
-	turnsSlow         string // the node that turns slow right after the next poll
-	written           int    // number of keys written so far
-	delivered         uint64 // the last delivered epoch
+	t                *testing.T
+	net              rpctest.Net
+	metadata         *process
+	leader           *coordinator
+	nodes            map[string]*process
+	health           map[string]health.Health
+	leaving, badLink string // the node that is leaving, and the one with a bad link
+	turnsSlow        string // the node that turns slow right after the next poll
+	written          int    // number of keys written so far
+	delivered        uint64 // the last delivered epoch
 
 	mu      sync.Mutex // guards effects
 	effects []string
@@ -110,7 +110,7 @@ func (c *testCluster) Table() *health.Table {
 		row := health.Row{Health: c.health[name], BadLink: name == c.badLink, Fresh: true,
 			Report: &health.Report{Partitions: n.owner.ReplicaStats()}}
 		row.NodeID, row.Role = string(n.id().Node()), monitor.RoleFollower
-		row.Report.Partitions.Draining = name == c.draining
+		row.Report.Partitions.Leaving = name == c.leaving
 		t.Rows = append(t.Rows, row)
 	}
 	return t
@@ -149,8 +149,8 @@ func (c *testCluster) do(verb string, args []string) []string {
 	case verb == "slow-after-poll":
 		c.turnsSlow = args[0]
 		return nil
-	case verb == "drain":
-		c.draining = args[0]
+	case verb == "leave":
+		c.leaving = args[0]
 	case verb == "bad-link":
 		c.badLink = args[0]
 	case verb == "seal": // by a coordinator that dies right afterwards

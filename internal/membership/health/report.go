@@ -37,7 +37,7 @@ type ReplicaStats struct {
 	Process  transport.Incarnation `msgpack:"process"`  // identifies the process in the placement table
 	Total    int64                 `msgpack:"total"`    // the node's memory budget, in bytes
 	Budget   int64                 `msgpack:"budget"`   // the partitions' share of Total
-	Draining bool                  `msgpack:"draining"` // the node is transferring its replicas
+	Leaving  bool                  `msgpack:"leaving"`  // the node is transferring its replicas
 	Replicas []Replica             `msgpack:"replicas"` // one per partition
 }
 
