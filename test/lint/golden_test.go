@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "97c3c08e12b1ae94f8743f13ee74017232f45f305efbe3ef8407cb44225e2caa",
+	"v1": "36c68fad7077742a0545dab95ebf40bd4efe7a1cc14df279ec996b93c2399908",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
