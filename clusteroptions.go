@@ -167,7 +167,7 @@ func WithClusterName(name string) Option {
 // with the fewest voters (see [WithZone]).
 //
 // Without data directories, all nodes lose their entries if a majority of the voters crashes at the
-// same time, unless [WithUncleanRecovery] is set.
+// same time.
 func WithMaxVoters(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 {
@@ -202,21 +202,6 @@ func WithDeadMemberTimeout(d time.Duration) Option {
 			return errs.Invalidf("WithDeadMemberTimeout(%v): must not be negative", d)
 		}
 		s.Membership.DeadTimeout = d
-		return nil
-	})
-}
-
-// WithUncleanRecovery keeps the cache's entries after a majority of the voters has crashed without
-// data directories, at the risk of resurrecting overwritten and deleted entries. Without it, the
-// cluster restarts empty in that case. Do not use it if a deleted entry must stay deleted, such as
-// the session of a user who has logged out.
-//
-// The survivor with the most recent state takes over, even if it is a non-voter and has missed writes, and
-// the crashed nodes rejoin it. Set the option on all nodes. It delays a cluster's first start by a few
-// seconds, because an empty node waits in case a survivor contacts it.
-func WithUncleanRecovery() Option {
-	return option(func(s *config.Config) error {
-		s.Membership.UncleanRecovery = true
 		return nil
 	})
 }

@@ -149,7 +149,7 @@ function recovery() {
       h(
         'li',
         'If the processes have exited, start them, and writes resume. Nothing is lost if at most half of the voters exited, or if they have data directories. ' +
-          'Otherwise the cache restarts empty, unless WithUncleanRecovery is set.',
+          'Otherwise the cache restarts empty.',
       ),
       h(
         'li',

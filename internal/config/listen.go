@@ -39,7 +39,6 @@ func Listen(c *Config) (node.Config, error) {
 			BootstrapQuorum: c.Membership.BootstrapQuorum,
 			MaxVoters:       c.Membership.MaxVoters,
 			DeadTimeout:     c.Membership.deadTimeout(c.DataDir != ""),
-			UncleanRecovery: c.Membership.UncleanRecovery,
 			Release:         Release(),
 		},
 		ClusterName: c.Cluster,

@@ -15,7 +15,6 @@ type membershipSettings struct {
 	BootstrapQuorum int // the number of nodes needed to form a new cluster; 0 if unset
 	MaxVoters       int
 	DeadTimeout     time.Duration // a negative value selects the default; see deadTimeout
-	UncleanRecovery bool
 }
 
 var defaultMembership = membershipSettings{MaxVoters: 5, DeadTimeout: -1}

@@ -98,7 +98,6 @@ func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
 		peer.Durable = r.Durable
 		peer.HasNewerData = r.HasNewerReleaseData
 		peer.OutOfService = r.OutOfService
-		peer.UncleanRecovery = r.UncleanRecovery
 		for _, v := range r.Voters {
 			peer.Voters = append(peer.Voters, validOrNone(v))
 		}

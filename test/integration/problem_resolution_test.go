@@ -62,16 +62,14 @@ func TestHealedClusterDoesNotAdviseRecover(t *testing.T) {
 	for name, test := range map[string]struct {
 		nodes   int
 		restart []string
-		opts    []imdgo.Option
 	}{
-		"one of two":                     {2, []string{"n1"}, nil},
-		"two of four":                    {4, []string{"n1", "n2"}, nil},
-		"two of three":                   {3, []string{"n1", "n2"}, nil},
-		"two of three, unclean recovery": {3, []string{"n1", "n2"}, []imdgo.Option{imdgo.WithUncleanRecovery()}},
+		"one of two":   {2, []string{"n1"}},
+		"two of four":  {4, []string{"n1", "n2"}},
+		"two of three": {3, []string{"n1", "n2"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, test.nodes, imdgotest.WithCacheOptions(test.opts...))
+				c := imdgotest.NewCluster(t, test.nodes)
 				time.Sleep(maxStatsAge)
 				crashAndRestart(c, test.restart...)
 				ok(t, c.Node("n1").Cache.Set("k", 1))

@@ -680,50 +680,38 @@ func TestSurvivorNeedsRecoveryQuorum(t *testing.T) {
 	}
 }
 
-// A majority of voters lose their state. By default the cluster restarts empty and reports a problem. With
-// WithUncleanRecovery, the survivor keeps its entries.
+// A majority of voters lose their state. The cluster restarts empty and reports a problem.
 func TestVoterMajorityLosesState(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	for _, unclean := range []bool{false, true} {
-		t.Run(fmt.Sprint("unclean=", unclean), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				var opts []imdgotest.Option
-				want := any(nil)
-				if unclean {
-					opts, want = append(opts, imdgotest.WithCacheOptions(imdgo.WithUncleanRecovery())), "v"
-				}
-				c := imdgotest.NewCluster(t, 3, opts...)
-				m := mapOn[int](t, c, "n1", "numbers")
-				before, _, err := m.SetIfAbsent(ctx, "n", 1)
-				ok(t, err)
-				ok(t, c.Node("n1").Cache.Set("k", "v"))
-				settle()
-				c.Kill("n2")
-				c.Kill("n3")
-				c.Start("n2")
-				c.Start("n3")
-				c.WaitReady()
-				wantGet(t, "k", want, c.Nodes()...)
-				after, _, err := m.SetIfAbsent(ctx, "another", 1)
-				ok(t, err)
-				if after <= before {
-					t.Errorf("version %d follows %d", after, before)
-				}
-				if !unclean {
-					wantProblem(t, c.Node("n2"), "entries_lost", "the 2 entries")
-					wantProblem(t, c.Node("n3"), "entries_lost", "WithUncleanRecovery")
-				}
-				c.Stop("n2")
-				c.Stop("n3")
-				sleepIdle(t, time.Hour+time.Minute)
-				if i := slices.IndexFunc(c.Node("n1").Cache.Cluster().Problems(),
-					func(p monitor.Problem) bool { return p.Name == "entries_lost" }); i >= 0 {
-					t.Error("the loss is still a problem after an hour")
-				}
-			})
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := mapOn[int](t, c, "n1", "numbers")
+		before, _, err := m.SetIfAbsent(ctx, "n", 1)
+		ok(t, err)
+		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		settle()
+		c.Kill("n2")
+		c.Kill("n3")
+		c.Start("n2")
+		c.Start("n3")
+		c.WaitReady()
+		wantGet(t, "k", nil, c.Nodes()...)
+		after, _, err := m.SetIfAbsent(ctx, "another", 1)
+		ok(t, err)
+		if after <= before {
+			t.Errorf("version %d follows %d", after, before)
+		}
+		wantProblem(t, c.Node("n2"), "entries_lost", "the 2 entries")
+		wantProblem(t, c.Node("n3"), "entries_lost", "WithDataDir")
+		c.Stop("n2")
+		c.Stop("n3")
+		sleepIdle(t, time.Hour+time.Minute)
+		if i := slices.IndexFunc(c.Node("n1").Cache.Cluster().Problems(),
+			func(p monitor.Problem) bool { return p.Name == "entries_lost" }); i >= 0 {
+			t.Error("the loss is still a problem after an hour")
+		}
+	})
 }
 
 // The only node that knows of a data loss restarts, as in the next rollout. The others keep reporting the
@@ -756,30 +744,38 @@ func TestLossOutlivesTheNodeThatReportsIt(t *testing.T) {
 	})
 }
 
-// All voters lose their state, but a non-voter still holds all entries.
-func TestUncleanRecoveryUsesNonVoterEntries(t *testing.T) {
+// All voters crash. A non-voter may have missed a deletion, so the entries survive only in data directories.
+func TestAllVotersCrashBesideNonVoter(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		opts []imdgotest.Option
+		want any
+	}{
+		"in memory":             {nil, nil},
+		"with data directories": {[]imdgotest.Option{imdgotest.WithDataDirs(t.TempDir())}, "v"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3, test.opts...)
+				c.Start("n4")
+				c.WaitReady()
+				ok(t, c.Node("n1").Cache.Set("k", "v"))
+				settle()
+				crashAndRestart(c, "n1", "n2", "n3")
+				wantGet(t, "k", test.want, c.Nodes()...)
+			})
+		})
+	}
+}
+
+func TestSurvivorCountsItsRecovery(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithUncleanRecovery()))
-		c.Start("n4")
-		c.WaitReady()
-		ok(t, c.Node("n1").Cache.Set("k", "v"))
+		c := imdgotest.NewCluster(t, 2)
 		settle()
-		names := []string{"n1", "n2", "n3"}
-		for _, n := range names {
-			c.Kill(n)
-		}
-		for _, n := range names {
-			c.Start(n)
-		}
-		c.WaitReady()
-		wantGet(t, "k", "v", c.Nodes()...)
-		time.Sleep(10 * time.Second)
-		if role := c.Node("n4").Cache.Stats().Role; role != monitor.RoleNonVoter {
-			t.Errorf("n4 is %v, but it is not in the seeds", role)
-		}
-		if n := counter(t, c.Node("n4"), "imdgo_cluster_recoveries_total"); n != 1 {
-			t.Errorf("n4 counts %v recoveries, want 1", n)
+		crashAndRestart(c, "n1")
+		if n := counter(t, c.Node("n2"), "imdgo_cluster_recoveries_total"); n != 1 {
+			t.Errorf("n2 counts %v recoveries, want 1", n)
 		}
 	})
 }
@@ -905,14 +901,13 @@ func TestOneOfTwoMachinesDies(t *testing.T) {
 func TestQuorumLostProblemGivesAdvice(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		nodes, missing   int
-		durable, unclean bool
-		want             string
+		nodes, missing int
+		durable        bool
+		want           string
 	}{
 		{nodes: 2, missing: 1, want: "nothing is lost. With a third"},
 		{nodes: 2, missing: 1, want: "With a third member, writes continue"},
 		{nodes: 3, missing: 2, want: "the cache restarts empty"},
-		{nodes: 3, missing: 2, unclean: true, want: "the cache continues with the newest remaining entries"},
 		{nodes: 3, missing: 2, durable: true, want: "nothing is lost"},
 		{nodes: 4, missing: 2, want: "nothing is lost"},
 	} {
@@ -921,9 +916,6 @@ func TestQuorumLostProblemGivesAdvice(t *testing.T) {
 				var opts []imdgotest.Option
 				if test.durable {
 					opts = append(opts, imdgotest.WithDataDirs(t.TempDir()))
-				}
-				if test.unclean {
-					opts = append(opts, imdgotest.WithCacheOptions(imdgo.WithUncleanRecovery()))
 				}
 				c := imdgotest.NewCluster(t, test.nodes, opts...)
 				time.Sleep(5 * time.Second)

@@ -415,11 +415,6 @@ func TestInvalidationThatTheClusterForgets(t *testing.T) {
 			s.WaitReady()
 			s.wantFresh(loss)
 		}},
-		"an unclean recovery": {cache: []imdgo.Option{imdgo.WithUncleanRecovery()}, play: func(s *priceService) {
-			dead, _, loss := loseMajority(s)
-			s.Start(dead)
-			s.wantFresh(loss)
-		}},
 		// n1 recovers alone, commits an invalidation, and crashes. Then n2 recovers from its outdated entries.
 		"an automatic recovery from a stale survivor": {nodes: 1, play: func(s *priceService) {
 			s.Start("n2")

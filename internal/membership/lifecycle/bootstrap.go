@@ -137,11 +137,10 @@ func (m *Machine) describeSearch(s *survey) string {
 }
 
 // mustAwaitContact reports whether a cluster that this node cannot find may still make contact, so that the node
-// must take no part in starting another. With UncleanRecovery, any member may hold data to recover. A duplicate of
-// this node may be about to leave a running cluster.
+// must take no part in starting another. A duplicate of this node may be about to leave a running cluster.
 func (m *Machine) mustAwaitContact() bool {
 	return m.since(m.local.DuplicateSeen) < contactTimeout ||
-		(m.since(m.started) < contactTimeout && (m.cfg.awaitContact || m.cfg.UncleanRecovery))
+		(m.since(m.started) < contactTimeout && m.cfg.awaitContact)
 }
 
 // considerBootstrap acts on a poll in which no peer knew a leader.

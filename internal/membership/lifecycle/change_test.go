@@ -22,7 +22,7 @@ func TestInterruptedChange(t *testing.T) {
 		"demote b":  func(w *world, l *node) { l.setVoters(without(l.log.voters, w.node("b").ID)) },
 		"promote x": func(w *world, l *node) { l.setVoters(with(l.log.voters, w.node("x").ID)) },
 	}
-	setups := []string{"abc", "abc durable", "abc unclean", "abcd", "abcde"} // the voters, and options
+	setups := []string{"abc", "abc durable", "abcd", "abcde"} // the voters, and options
 	for _, setup := range testtier.Pick(setups[:1], setups) {
 		for name, change := range changes {
 			t.Run(setup+", "+name, func(t *testing.T) {

@@ -70,7 +70,6 @@
 //     includes a survivor. The survivor with the newest log recovers: it starts a new cluster with its data.
 //   - If more are lost, or a survivor is silent for 30 s, an acknowledged write may be missing, and a deleted entry
 //     could return. The survivors abandon the cluster and drop their data, and the seeds bootstrap an empty one.
-//     With [Config.UncleanRecovery], the node with the newest log recovers instead.
 //
 // The newest log also recovers if the survivors are a majority, but their logs and configurations differ so that none
 // of them can win an election. That takes a crash during a change of configuration.

@@ -17,16 +17,15 @@ type Peer struct {
 	Quorum   int                   // its bootstrap quorum
 
 	Status
-	Zone            string
-	Protocol        uint8 // the highest protocol version that it supports
-	Leader          transport.NodeID
-	Voters          []transport.NodeID // from the latest configuration in its log
-	LastLog         protocol.LogPosition
-	KnowsSender     bool // that configuration includes this node
-	Durable         bool // it uses a data directory
-	HasNewerData    bool // that directory holds data of a newer release
-	OutOfService    bool // it is catching up or stopping
-	UncleanRecovery bool // it holds data, and would recover it even if acknowledged writes are lost
+	Zone         string
+	Protocol     uint8 // the highest protocol version that it supports
+	Leader       transport.NodeID
+	Voters       []transport.NodeID // from the latest configuration in its log
+	LastLog      protocol.LogPosition
+	KnowsSender  bool // that configuration includes this node
+	Durable      bool // it uses a data directory
+	HasNewerData bool // that directory holds data of a newer release
+	OutOfService bool // it is catching up or stopping
 }
 
 // An Event is an input of [Machine.Step]: an observation, the start of a round, the result of an [Action], or

@@ -71,9 +71,9 @@ func (m *Machine) judgeQuorum(s *survey) {
 	count := s.countVoters(m.cluster, voters)
 	doneWaiting := !m.awaitSilent(s, voters, safeDecision(count) != quorum.Wait)
 	other, hasOther := s.find(s.followsOtherLeader)
-	decision := count.Decide(doneWaiting, m.cfg.UncleanRecovery)
+	decision := count.Decide(doneWaiting)
 	mode := RecoverClean
-	if deadlocked || decision == quorum.RecoverUnclean || !s.hasCurrentSurvivor(voters) {
+	if deadlocked || !s.hasCurrentSurvivor(voters) {
 		mode = RecoverNewestLog
 	}
 	switch {

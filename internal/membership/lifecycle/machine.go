@@ -45,13 +45,12 @@ type Config struct {
 	HasLog  bool                // the replica started from an existing log
 	// Address is the node's current address, which names its next incarnation. It differs from Self.Name if the
 	// node moved with its data directory.
-	Address         string
-	Zone            string
-	Durable         bool          // the node uses a data directory, so the others should too
-	InSeeds         bool          // the seed list contains Self.Name
-	HasSeeds        bool          // seeds are configured; otherwise the node lists only itself
-	DeadTimeout     time.Duration // the silence after which a voter may be presumed lost; 0 means never
-	UncleanRecovery bool          // allows a recovery that may lose acknowledged writes
+	Address     string
+	Zone        string
+	Durable     bool          // the node uses a data directory, so the others should too
+	InSeeds     bool          // the seed list contains Self.Name
+	HasSeeds    bool          // seeds are configured; otherwise the node lists only itself
+	DeadTimeout time.Duration // the silence after which a voter may be presumed lost; 0 means never
 }
 
 // A Machine is the lifecycle of one incarnation. It is not safe for concurrent use. A copy of a Machine is

@@ -28,7 +28,6 @@ func TestRandomChanges(t *testing.T) {
 	}
 	for _, setup := range []string{
 		"seeds=abc; cluster abcx",
-		"seeds=abc unclean; cluster abcx",
 		"seeds=abc durable; cluster abc",
 		"seeds=abcd; cluster abcdx",
 		"seeds=abcde voters=4; cluster abcde",

@@ -143,7 +143,7 @@ func (m *Machine) requestConsent(s *survey) error {
 	// With a common order, competitors meet early.
 	sort.Slice(members, func(i, j int) bool { return members[i].ID.Name() < members[j].ID.Name() })
 	// In this mode, any newer log may hold an acknowledged write, even that of a non-voter without the state.
-	needsNewest := m.attempt.mode == RecoverNewestLog && !m.cfg.UncleanRecovery
+	needsNewest := m.attempt.mode == RecoverNewestLog
 	for _, r := range members {
 		if r.LastLog.After(m.local.LastLog) && (needsNewest || s.canRecover(r, m.attempt.mode)) {
 			return fmt.Errorf("%s: %w", r.ID.Name(), errNewerLog)
@@ -216,7 +216,7 @@ func (m *Machine) handleConsent(q ConsentRequest) Reply {
 	theirs := q.From.LastLog
 	logCounts := m.isVoter() || q.Mode != RecoverClean || m.local.hasChangeAfter(theirs)
 	// Even without the state, a voter's log may prove that the sender lacks an acknowledged write.
-	guardsWrites := m.isVoter() && q.Mode != RecoverManual && !m.cfg.UncleanRecovery
+	guardsWrites := m.isVoter() && q.Mode != RecoverManual
 	mayObject := (m.local.HasState && logCounts) || guardsWrites
 	// This node's log may be too old to list the sender, or empty, or end with a removal that was not committed.
 	isMember := slices.Contains(m.local.Members, q.From.ID) ||

@@ -15,18 +15,10 @@ func TestRecoveryMode(t *testing.T) {
 	}{
 		"a survivor knows the newest configuration": {[]transport.NodeID{a1, b1, c1, d1}, RecoverClean},
 		"only a non-voter does":                     {[]transport.NodeID{d1, b1}, RecoverNewestLog},
-		"a majority is lost":                        {[]transport.NodeID{a1, c1, d1}, RecoverNewestLog},
-		"a survivor is silent":                      {[]transport.NodeID{a1, c1, d1, e1}, RecoverNewestLog},
 	} {
 		s := newSubject("abc", a1, b1)
-		s.cfg.UncleanRecovery = true
 		c := Peer{Cluster: 7, Voters: tt.voters, LastLog: protocol.LogPosition{Term: 2}}
-		for range 2 { // the second round follows the wait for a silent survivor
-			s.round(s.response(restarted(a1), Peer{}), s.response(c1, c), s.response(restarted(d1), Peer{}))
-			if s.wait(recoveryTimeout + 1); s.Status().State == Recovering {
-				break
-			}
-		}
+		s.round(s.response(restarted(a1), Peer{}), s.response(c1, c), s.response(restarted(d1), Peer{}))
 		expect(t, name, s.attempt.mode, tt.want)
 	}
 }
@@ -83,7 +75,7 @@ func TestConsent(t *testing.T) {
 		"equal log":                     {nothing, request(a1, equal, RecoverClean), nil},
 		"older log":                     {nothing, request(a1, older, RecoverClean), errNewerLog},
 		"older than a non-voter's":      {nonVoter, request(a1, older, RecoverClean), nil},
-		"the same, but unclean":         {nonVoter, request(a1, older, RecoverNewestLog), errNewerLog},
+		"the same, by the newest log":   {nonVoter, request(a1, older, RecoverNewestLog), errNewerLog},
 		"older, but this has no state":  {stateless, request(a1, older, RecoverClean), errNewerLog},
 		"the same, but manual":          {stateless, request(a1, older, RecoverManual), nil},
 		"removed node, older log":       {nonVoter, request(d1, older, RecoverClean), notMember},

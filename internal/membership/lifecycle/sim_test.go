@@ -46,10 +46,10 @@ type note string
 
 // options is the configuration of a process.
 type options struct {
-	seeds                     []string
-	dynamic, durable, unclean bool
-	policy                    Policy
-	deadTimeout               time.Duration
+	seeds            []string
+	dynamic, durable bool
+	policy           Policy
+	deadTimeout      time.Duration
 }
 
 // A node is one process, and its current incarnation.
@@ -176,7 +176,7 @@ func (w *world) startMachine(n *node, previous *Machine) {
 	n.machine = *New(w.now, Config{
 		Policy: n.policy, Self: n.ID, Address: n.ID.Name(), Cluster: n.cluster, HasLog: n.log.last.Index > 0,
 		InSeeds: slices.Contains(n.seeds, n.ID.Name()), HasSeeds: len(n.seeds) > 0,
-		Durable: n.durable, DeadTimeout: n.deadTimeout, UncleanRecovery: n.unclean,
+		Durable: n.durable, DeadTimeout: n.deadTimeout,
 	}, previous)
 	w.step(n, Start{})
 }
@@ -217,7 +217,7 @@ func describe(n *node, from transport.NodeID) Peer {
 		ID: n.ID, Cluster: n.cluster, Replaced: n.log.replaced, Seeds: n.seeds, Quorum: n.policy.BootstrapQuorum,
 		Protocol: protocol.Newest, Status: s, Leader: n.leader, Voters: n.log.voters,
 		LastLog: n.log.last, KnowsSender: slices.Contains(n.log.members, from), Durable: n.durable,
-		HasNewerData: n.has(newerData), OutOfService: n.has(noState), UncleanRecovery: n.unclean && !n.has(noState),
+		HasNewerData: n.has(newerData), OutOfService: n.has(noState),
 	}
 }
 

@@ -53,14 +53,14 @@ func (s *survey) awaitsVote(r Peer) bool {
 }
 
 // safeDecision is the rule in the package comment, with all waits over: recover only if no acknowledged write is lost.
-func safeDecision(c quorum.Voters) quorum.Decision { return c.Decide(true, false) }
+func safeDecision(c quorum.Voters) quorum.Decision { return c.Decide(true) }
 
 // isViable reports whether the cluster of member may still elect a leader or recover. Only its members give up on a
 // silent voter, because they alone have waited for it.
 func (s *survey) isViable(member Peer) bool {
 	c := s.countVoters(member.Cluster, member.Voters)
 	c.Unresponsive = 0
-	return c.Decide(true, member.UncleanRecovery) != quorum.Abandon
+	return safeDecision(c) != quorum.Abandon
 }
 
 // countVoters classifies the voters of a cluster as lost, unresponsive or alive.

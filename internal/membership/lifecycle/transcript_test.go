@@ -225,8 +225,6 @@ func (s *script) parseOptions(args []string) *options {
 			o.deadTimeout = s.duration(value)
 		case "durable":
 			o.durable = true
-		case "unclean":
-			o.unclean = true
 		default:
 			s.t.Fatalf("unknown option %q", arg)
 		}
@@ -260,7 +258,7 @@ func (s *script) record(n *node, event any) {
 		}
 	case RequestConsent:
 		if len(e.To) > 0 {
-			mode := [...]string{"a manual", "a clean", "an unclean"}[e.Mode]
+			mode := [...]string{"a manual", "a clean", "a newest-log"}[e.Mode]
 			s.print(n, fmt.Sprintf("requests the consent of %v to %s recovery", names(e.To), mode))
 		}
 	case Reply:

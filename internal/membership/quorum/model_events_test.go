@@ -289,16 +289,13 @@ func (m *model) decide(s *state, n, member int) (Decision, config) {
 		heard |= ^m.seedSet() &^ s.nodeStates[n].unreachable // the non-seeds' machines refuse connections
 	}
 	v := Voters{All: c.voters.size(), Lost: (c.lost & heard).size(), Unresponsive: (c.voters &^ heard).size()}
-	return m.decision(v, true, m.allowUnclean), c
+	return m.decision(v, true), c
 }
 
 // mustSurvive reports whether the acknowledged writes of cluster k must survive a decision of node n. They
 // must if at least half of the voters hold a log and respond to n.
 func (m *model) mustSurvive(s *state, k uint8, n int) bool {
 	c := &s.clusters[k]
-	if m.allowUnclean {
-		return c.upToDate&s.reachable(n) != 0
-	}
 	responsive := 0
 	for o := range m.nodes() {
 		if (c.liveVoters() & s.reachable(n)).has(o) && s.nodeStates[o].log.voters != 0 {
@@ -431,10 +428,7 @@ func (m *model) withoutLeader(s *state, n int, emit emit) {
 			}
 		}
 	}
-	newest := s.clusters[k].upToDate & agreed
-	if decision == Recover {
-		newest &= c.liveVoters()
-	}
+	newest := s.clusters[k].upToDate & agreed & c.liveVoters()
 	hasQuorum := func(empty nodes) bool {
 		return IsShort(m.seeds) || ((agreed|empty)&m.seedSet()).size() >= m.recoveryQuorum(m.seeds, m.maxVoters)
 	}
@@ -448,7 +442,7 @@ func (m *model) withoutLeader(s *state, n int, emit emit) {
 	case younger != 0:
 		// A younger cluster can only exist because this one had lost its majority.
 		abandon(event{text: "A merges into the younger cluster of B", b: younger})
-	case decision == Recover && !c.liveVoters().has(n) || newest != 0 && !newest.has(n):
+	case !c.liveVoters().has(n) || newest != 0 && !newest.has(n):
 		// Another member recovers.
 	default:
 		for set := range empty.subsets() {

@@ -31,14 +31,13 @@ type scope struct {
 	crashes, leaves, partitions int  // maximum numbers of these failures, or unlimited
 	oneWay                      bool // a network partition can also block requests in one direction only
 	atomicDelivery              bool // all members that the leader reaches receive an entry simultaneously
-	allowUnclean                bool
 }
 
 // rules holds the decisions under test. TestModelFindsMistakes replaces them with wrong ones.
 type rules struct {
 	bootstrapQuorum func(listed, maxVoters int) int
 	recoveryQuorum  func(listed, maxVoters int) int // how many seeds must take part in a recovery
-	decision        func(v Voters, waited, allowUnclean bool) Decision
+	decision        func(v Voters, waited bool) Decision
 	mayVote         func(listed bool) bool
 	change          func(VoterPolicy, []Member) Change
 	// voters returns the voters of a recovered cluster, given the consenting members of the previous
@@ -277,18 +276,13 @@ func (s scope) String() string {
 		}
 		return fmt.Sprint(n)
 	}
-	text := fmt.Sprintf("%d seeds, %d others, %d voters, crashes %s, leaves %s, partitions %s",
+	return fmt.Sprintf("%d seeds, %d others, %d voters, crashes %s, leaves %s, partitions %s",
 		s.seeds, s.nonSeeds, s.maxVoters, number(s.crashes), number(s.leaves), number(s.partitions))
-	if s.allowUnclean {
-		text += ", unclean recovery"
-	}
-	return text
 }
 
 func TestClusterStaysOneAndHeals(t *testing.T) {
 	scopes := []scope{
 		{seeds: 3, maxVoters: 5, crashes: unlimited, leaves: unlimited, partitions: unlimited, oneWay: true},
-		{seeds: 3, maxVoters: 5, crashes: unlimited, leaves: unlimited, partitions: unlimited, allowUnclean: true},
 		{seeds: 1, nonSeeds: 2, maxVoters: 5, crashes: unlimited, leaves: unlimited},
 		{seeds: 2, nonSeeds: 1, maxVoters: 5, crashes: unlimited, leaves: unlimited},
 		{seeds: 4, maxVoters: 3, crashes: 2, partitions: 1},
@@ -362,8 +356,8 @@ func TestModelFindsMistakes(t *testing.T) {
 		},
 		"no recovery after the loss of half of the voters": {
 			three, func(r *rules) {
-				r.decision = func(v Voters, waited, allowUnclean bool) Decision {
-					if v := v.Decide(waited, allowUnclean); v != Recover {
+				r.decision = func(v Voters, waited bool) Decision {
+					if v := v.Decide(waited); v != Recover {
 						return v
 					}
 					return Abandon

@@ -35,9 +35,6 @@ const (
 	// Recover means that the surviving voters hold all acknowledged writes. The one with the newest log starts
 	// a new cluster with its entries.
 	Recover
-	// RecoverUnclean is like [Recover], but acknowledged writes may be lost. It is for users who prefer stale
-	// cache entries to an empty cache.
-	RecoverUnclean
 	// Abandon means that acknowledged writes are lost, so the members drop their entries.
 	Abandon
 )
@@ -50,20 +47,17 @@ type Voters struct {
 }
 
 // Decide returns what a member that still holds its data should do. doneWaiting means that every node that
-// could know a newer configuration has responded or timed out. allowUnclean permits a recovery that may lose
-// acknowledged writes.
+// could know a newer configuration has responded or timed out.
 //
 // A write needs a majority, so if at most half of the voters are lost, every acknowledged write is on at
 // least one survivor.
-func (v Voters) Decide(doneWaiting, allowUnclean bool) Decision {
+func (v Voters) Decide(doneWaiting bool) Decision {
 	survivors := v.All - v.Lost
 	switch {
 	case v.All == 0 || survivors >= Majority(v.All) || !doneWaiting:
 		return Wait
 	case v.Unresponsive == 0 && survivors > v.All-Majority(v.All):
 		return Recover
-	case allowUnclean:
-		return RecoverUnclean
 	}
 	return Abandon
 }

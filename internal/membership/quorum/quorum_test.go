@@ -12,25 +12,22 @@ func TestMajority(t *testing.T) {
 
 func TestDecide(t *testing.T) {
 	for _, test := range []struct {
-		voters            Voters
-		want, wantUnclean Decision
+		voters Voters
+		want   Decision
 	}{
-		{Voters{All: 3, Lost: 1}, Wait, Wait},
-		{Voters{All: 3, Unresponsive: 2}, Wait, Wait},
-		{Voters{All: 2, Lost: 1}, Recover, Recover},
-		{Voters{All: 4, Lost: 2}, Recover, Recover},
-		{Voters{All: 3, Lost: 2}, Abandon, RecoverUnclean},
-		{Voters{All: 5, Lost: 3, Unresponsive: 1}, Abandon, RecoverUnclean},
-		{Voters{}, Wait, Wait},
+		{Voters{All: 3, Lost: 1}, Wait},
+		{Voters{All: 3, Unresponsive: 2}, Wait},
+		{Voters{All: 2, Lost: 1}, Recover},
+		{Voters{All: 4, Lost: 2}, Recover},
+		{Voters{All: 3, Lost: 2}, Abandon},
+		{Voters{All: 5, Lost: 3, Unresponsive: 1}, Abandon},
+		{Voters{}, Wait},
 	} {
-		if got := test.voters.Decide(true, false); got != test.want {
-			t.Errorf("%+v.Decide(true, false) = %d, want %d", test.voters, got, test.want)
+		if got := test.voters.Decide(true); got != test.want {
+			t.Errorf("%+v.Decide(true) = %d, want %d", test.voters, got, test.want)
 		}
-		if got := test.voters.Decide(true, true); got != test.wantUnclean {
-			t.Errorf("%+v.Decide(true, true) = %d, want %d", test.voters, got, test.wantUnclean)
-		}
-		if got := test.voters.Decide(false, true); got != Wait {
-			t.Errorf("%+v.Decide(false, true) = %d, want Wait", test.voters, got)
+		if got := test.voters.Decide(false); got != Wait {
+			t.Errorf("%+v.Decide(false) = %d, want Wait", test.voters, got)
 		}
 	}
 }

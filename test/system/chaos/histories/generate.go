@@ -35,17 +35,16 @@ func (p *planner) generateWorld() {
 // first.
 func (p *planner) generateService(name, namespace string, first byte) {
 	s := &service{
-		world:           p.world,
-		name:            name,
-		namespace:       namespace,
-		firstName:       first,
-		discovery:       oneOf(p, byName, byName, byName, byName, byDNS, byDNS, bySRV),
-		durable:         p.IntN(6) == 0,
-		addrsChange:     p.IntN(2) == 0,
-		zones:           p.IntN(2) == 0,
-		uncleanRecovery: p.IntN(5) == 0,
-		maxVoters:       oneOf(p, 3, 5, 5),
-		deadTimeout:     oneOf(p, 15*time.Second, 15*time.Second, time.Minute),
+		world:       p.world,
+		name:        name,
+		namespace:   namespace,
+		firstName:   first,
+		discovery:   oneOf(p, byName, byName, byName, byName, byDNS, byDNS, bySRV),
+		durable:     p.IntN(6) == 0,
+		addrsChange: p.IntN(2) == 0,
+		zones:       p.IntN(2) == 0,
+		maxVoters:   oneOf(p, 3, 5, 5),
+		deadTimeout: oneOf(p, 15*time.Second, 15*time.Second, time.Minute),
 	}
 	if len(p.services) > 0 && p.IntN(3) > 0 { // usually deploy both services in the same way
 		s.discovery = p.services[0].discovery
@@ -105,9 +104,6 @@ func (s *service) String() string {
 	}
 	if s.zones {
 		text += ", three zones"
-	}
-	if s.uncleanRecovery {
-		text += ", WithUncleanRecovery"
 	}
 	return text
 }

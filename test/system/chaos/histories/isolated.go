@@ -87,12 +87,8 @@ func (in *intact) checkSurvivor(n *node, cache *imdgo.Cache) {
 	a := call.NewCaller(cache).Do(&call.Call{Kind: call.Read, Map: canaryMap, Keys: []string{in.canaryKey},
 		Timeout: probeInterval})
 	isLoss := func(p monitor.Problem) bool { return p.Name == "entries_lost" }
-	switch {
-	case a.Outcome != call.Absent || cache.Readable() != nil:
-	case in.uncleanRecovery:
-		in.fail("unclean recovery of %s lost entries: %s held them at %.1f s, and is still running", in.title(),
-			n.name, in.at.Seconds())
-	case !slices.ContainsFunc(cache.Cluster().Problems(), isLoss):
+	hasDropped := a.Outcome == call.Absent && cache.Readable() == nil
+	if hasDropped && !slices.ContainsFunc(cache.Cluster().Problems(), isLoss) {
 		in.fail("silent loss in %s: %s dropped its entries, and reports no problem", in.title(), n.name)
 	}
 }

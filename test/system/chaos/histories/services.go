@@ -78,19 +78,18 @@ type service struct {
 	bootstrapQuorumOption int     // the argument of WithBootstrapQuorum; 0 if it is not used
 	// durable means that the nodes have data directories. No voter may then disappear permanently without
 	// Leave: if half of them did, the cluster would wait for their data until an operator calls Recover.
-	durable         bool
-	addrsChange     bool // a node's address can change when it restarts
-	deadTimeout     time.Duration
-	zones           bool // the nodes are spread over three zones
-	fewSeeds        bool // there have been only one or two seeds at some point
-	seedRemoved     bool // a seed has been removed
-	mixedSeeds      bool // the nodes started with two different seed lists, and no deployment has followed yet
-	seedsChange     bool // the seeds change during the history
-	uncleanRecovery bool
-	maxVoters       int
-	voterDrops      []span // periods in which Close or Recover may have deliberately removed a voter
-	firstName       byte   // the one-letter name of the first member
-	numMembers      int    // the number of members created
+	durable     bool
+	addrsChange bool // a node's address can change when it restarts
+	deadTimeout time.Duration
+	zones       bool // the nodes are spread over three zones
+	fewSeeds    bool // there have been only one or two seeds at some point
+	seedRemoved bool // a seed has been removed
+	mixedSeeds  bool // the nodes started with two different seed lists, and no deployment has followed yet
+	seedsChange bool // the seeds change during the history
+	maxVoters   int
+	voterDrops  []span // periods in which Close or Recover may have deliberately removed a voter
+	firstName   byte   // the one-letter name of the first member
+	numMembers  int    // the number of members created
 
 	commits    *workload.Run // the run of the workloads that commit to a database
 	hasCommits bool          // there is such a workload
@@ -180,9 +179,6 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 	}
 	if n.discovery != byName {
 		opts = append(opts, imdgo.WithBootstrapQuorum(n.bootstrapQuorumOption))
-	}
-	if n.uncleanRecovery {
-		opts = append(opts, imdgo.WithUncleanRecovery())
 	}
 	if n.discovery == byName && n.title() != n.service.name { // identical seeds cannot tell the services apart
 		opts = append(opts, imdgo.WithClusterName(n.namespace))
