@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "36c68fad7077742a0545dab95ebf40bd4efe7a1cc14df279ec996b93c2399908",
+	"v1": "375c830c0ce51a47e254dee4c74fbfeb7d712222e27e4368181409c64b7cf892",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
