@@ -5,8 +5,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/memory"
-	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -23,18 +21,10 @@ const (
 // A logSpace tracks the log budget, [memory.Budget.Log], and delays the leader's batches as it runs out. That budget
 // covers the in-memory logs and the overwritten values that snapshot transfers retain.
 type logSpace struct {
-	fsm       *stateMachine
-	compactor *compactor
-	budget    func() memory.Budget
-	otherLogs func() (bytes int64, useReserve bool)
-	metrics   *metrics.Node
+	replica *Replica
 
 	neededBytes    atomic.Int64 // bytes of log budget that a batch is waiting for; 0 if none is waiting
 	lastBatchBytes atomic.Int64 // size in bytes of the most recent batch
-}
-
-func newLogSpace(cfg storageConfig, c *compactor) *logSpace {
-	return &logSpace{fsm: cfg.fsm, compactor: c, budget: cfg.budget, otherLogs: cfg.otherLogs, metrics: cfg.metrics}
 }
 
 // free returns the unused part of the log budget.
@@ -45,11 +35,15 @@ func (s *logSpace) free() int64 {
 
 // freeWithReserve returns the result of free, and whether that includes [memory.Budget.LogReserve].
 func (s *logSpace) freeWithReserve() (free int64, withReserve bool) {
-	budget := s.budget()
-	free = budget.Log - s.fsm.logBytes()
-	otherBytes, othersUseReserve := s.otherLogs()
-	free -= otherBytes
-	withReserve = s.fsm.usesLogReserve.Load() || othersUseReserve
+	r := s.replica
+	budget := r.Budget()
+	free = budget.Log - r.fsm.logBytes()
+	withReserve = r.fsm.usesLogReserve.Load()
+	if g := r.group; !g.isMetadata() {
+		otherBytes, othersUseReserve := g.otherLogs()
+		free -= otherBytes
+		withReserve = withReserve || othersUseReserve
+	}
 	if withReserve {
 		free += budget.LogReserve
 	}
@@ -60,7 +54,7 @@ func (s *logSpace) freeWithReserve() (free int64, withReserve bool) {
 // for lagging followers, and aborts snapshot transfers. Both decisions must use the same threshold.
 // Otherwise, a transfer could complete while the leader compacts the log entries that follow the snapshot,
 // and the follower would immediately need another one.
-func (s *logSpace) minFree() int64 { return s.budget().Log / 8 }
+func (s *logSpace) minFree() int64 { return s.replica.Budget().Log / 8 }
 
 // isExhausted reports whether the log budget is nearly used up, or too little of it is free for a waiting
 // batch.
@@ -68,10 +62,19 @@ func (s *logSpace) isExhausted() bool {
 	return s.free() <= max(s.minFree(), s.neededBytes.Load())
 }
 
+// canAppend reports whether the log can hold entries of the given total size. If not, it requests a compaction.
+func (s *logSpace) canAppend(bytes int64) bool {
+	if s.replica.IsDurable() || s.free() >= bytes {
+		return true
+	}
+	s.replica.compactor.request()
+	return false
+}
+
 // IsScarce reports whether a snapshot transfer uses so much of the log budget that backpressure is near.
 func (s *logSpace) IsScarce() bool {
 	free, withReserve := s.freeWithReserve()
-	return withReserve && free < s.budget().Log/2
+	return withReserve && free < s.replica.Budget().Log/2
 }
 
 // Await delays a batch of the given size until the log can hold it, and records the delay.
@@ -79,7 +82,7 @@ func (s *logSpace) Await(ctx context.Context, bytes int) {
 	start := time.Now()
 	s.delay(ctx, bytes)
 	if took := time.Since(start); took > time.Millisecond { // shorter durations are overhead, not waiting
-		s.metrics.LogWait.Add(int64(took))
+		s.replica.group.cfg.Metrics.LogWait.Add(int64(took))
 	}
 }
 
@@ -89,7 +92,7 @@ func (s *logSpace) Await(ctx context.Context, bytes int) {
 // delay also waits for a compaction. That wait is limited to maxBatchDelay, because compaction may be
 // held up by a slow follower.
 func (s *logSpace) delay(ctx context.Context, bytes int) {
-	third := s.budget().Log / 3
+	third := s.replica.Budget().Log / 3
 	if free, withReserve := s.freeWithReserve(); free > 0 && free < third {
 		limit := maxBatchDelay
 		if withReserve {
@@ -108,7 +111,7 @@ func (s *logSpace) delay(ctx context.Context, bytes int) {
 		if free >= needed || time.Since(start) >= maxBatchDelay || ctx.Err() != nil {
 			return
 		}
-		s.compactor.request()
+		s.replica.compactor.request()
 		wait.Sleep(ctx, compactRetryInterval/10)
 	}
 }
@@ -118,7 +121,7 @@ func (s *logSpace) delay(ctx context.Context, bytes int) {
 // log, and once for the values that it overwrites, which the transfer retains.
 func (s *logSpace) recordNeededBytes(bytes int) int64 {
 	n := int64(bytes)
-	if s.fsm.currentTransfer() != nil {
+	if s.replica.fsm.currentTransfer() != nil {
 		n *= 2
 	}
 	s.neededBytes.Store(n)

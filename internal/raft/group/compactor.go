@@ -12,15 +12,13 @@ import (
 // compactRetryInterval is the delay between attempts to compact the log.
 const compactRetryInterval = 20 * time.Millisecond
 
-// A compactor runs the task that compacts a log, on request. The [medium] decides whether a compaction is due; see
+// A compactor runs the task that compacts a log, on request. The storage decides whether a compaction is due; see
 // diskcompaction.go and [memoryStorage].
 //
 // Raft's automatic compaction is unsuitable: it counts log entries, of which ten thousand can take gigabytes, and it
 // checks only every two minutes.
 type compactor struct {
-	node    *raftNode
-	life    *lifetime
-	fsm     *stateMachine
+	replica *Replica
 	compact func() (again bool) // one attempt; again requests another
 
 	requested   chan struct{} // holds a pending request
@@ -28,23 +26,19 @@ type compactor struct {
 	forFollower atomic.Bool   // a follower is waiting for a snapshot, so compact regardless of size
 }
 
-func newCompactor(cfg storageConfig, compact func() (again bool)) *compactor {
-	return &compactor{node: cfg.node, life: cfg.life, fsm: cfg.fsm, compact: compact, requested: make(chan struct{}, 1)}
-}
-
 // request wakes the task, and starts it if necessary. It does not block.
 func (c *compactor) request() {
 	wait.Notify(c.requested)
 	if c.running.CompareAndSwap(false, true) {
-		c.life.calls.Go(c.run)
+		c.replica.life.calls.Go(c.run)
 	}
 }
 
 // run makes attempts to compact the log until no request is pending.
 func (c *compactor) run() {
-	for c.takeRequest(c.life.ctx) {
-		if c.fsm.stateDropped.Load() {
-			wait.Sleep(c.life.ctx, compactRetryInterval)
+	for c.takeRequest(c.replica.life.ctx) {
+		if c.replica.fsm.stateDropped.Load() {
+			wait.Sleep(c.replica.life.ctx, compactRetryInterval)
 			wait.Notify(c.requested) // the state was discarded; retry until a snapshot replaces it
 			continue
 		}
@@ -75,22 +69,25 @@ func (c *compactor) takeRequest(ctx context.Context) bool {
 
 // isUrgent reports whether a snapshot is needed however small the log is: a follower is waiting for one, or the newest
 // one predates a downgrade of the protocol version.
-func (c *compactor) isUrgent() bool { return c.forFollower.Load() || c.fsm.snapshotPredatesDowngrade() }
+func (c *compactor) isUrgent() bool {
+	return c.forFollower.Load() || c.replica.Versions.snapshotPredatesDowngrade()
+}
 
 // compactNow takes a snapshot and compacts the log to half its limit, so that a slightly lagging follower
 // can catch up without a snapshot. If a follower is waiting for a snapshot, compactNow keeps at most half
 // of the current log.
 func (c *compactor) compactNow(log logStore, limit int64) error {
-	config := c.node.raft.ReloadableConfig()
+	r := c.replica
+	config := r.raft.ReloadableConfig()
 	config.TrailingLogs = log.TailLen(limit / 2)
 	forFollower := c.forFollower.Swap(false)
 	if forFollower {
 		config.TrailingLogs = min(config.TrailingLogs, log.TailLen(log.Bytes()/2))
 	}
-	if err := c.node.raft.ReloadConfig(config); err != nil {
+	if err := r.raft.ReloadConfig(config); err != nil {
 		return err
 	}
-	err := c.node.raft.Snapshot().Error()
-	failpoint.At("log compacted", c.fsm.clock.Source)
+	err := r.raft.Snapshot().Error()
+	failpoint.At("log compacted", r.Clock().Source)
 	return err
 }

@@ -18,11 +18,7 @@ const configChangeTimeout = 2 * time.Second
 
 // Configuration changes the members of a Raft group. Changes succeed only on the leader.
 type Configuration struct {
-	node       *raftNode
-	life       *lifetime
-	fsm        *stateMachine
-	leadership *Leadership
-	versions   *Versions
+	replica *Replica
 
 	scan       changeScan
 	lastResend atomic.Pointer[time.Time] // when AddLearner last triggered replication
@@ -32,20 +28,21 @@ type Configuration struct {
 // simply wait on the future, which never resolves if Raft shuts down between committing and applying the
 // change.
 func (c *Configuration) submit(change func() raft.Future) error {
+	r := c.replica
 	result := make(chan error, 1)
-	c.life.calls.Go(func() { result <- c.leadership.submit(change) })
+	r.life.calls.Go(func() { result <- r.Leadership.submit(change) })
 	select {
 	case err := <-result:
 		return err
-	case <-c.life.ctx.Done():
-		return fmt.Errorf("replica is stopping: %w", c.life.ctx.Err())
+	case <-r.life.ctx.Done():
+		return fmt.Errorf("replica is stopping: %w", r.life.ctx.Err())
 	}
 }
 
 // AddNonvoter adds a node to the configuration as a non-voter.
 func (c *Configuration) AddNonvoter(id transport.NodeID) error {
 	err := c.submit(func() raft.Future {
-		return c.node.raft.AddNonvoter(id.RaftID(), id.RaftAddress(), 0, configChangeTimeout)
+		return c.replica.raft.AddNonvoter(id.RaftID(), id.RaftAddress(), 0, configChangeTimeout)
 	})
 	if err != nil {
 		return fmt.Errorf("adding %s: %w", id, err)
@@ -56,7 +53,7 @@ func (c *Configuration) AddNonvoter(id transport.NodeID) error {
 // AddVoter promotes a member to voter.
 func (c *Configuration) AddVoter(id transport.NodeID) error {
 	err := c.submit(func() raft.Future {
-		return c.node.raft.AddVoter(id.RaftID(), id.RaftAddress(), 0, configChangeTimeout)
+		return c.replica.raft.AddVoter(id.RaftID(), id.RaftAddress(), 0, configChangeTimeout)
 	})
 	if err != nil {
 		return fmt.Errorf("promoting %s: %w", id, err)
@@ -66,7 +63,7 @@ func (c *Configuration) AddVoter(id transport.NodeID) error {
 
 // DemoteVoter demotes a voter to non-voter.
 func (c *Configuration) DemoteVoter(id transport.NodeID) error {
-	err := c.submit(func() raft.Future { return c.node.raft.DemoteVoter(id.RaftID(), 0, configChangeTimeout) })
+	err := c.submit(func() raft.Future { return c.replica.raft.DemoteVoter(id.RaftID(), 0, configChangeTimeout) })
 	if err != nil {
 		return fmt.Errorf("demoting %s: %w", id, err)
 	}
@@ -75,7 +72,7 @@ func (c *Configuration) DemoteVoter(id transport.NodeID) error {
 
 // RemoveServer removes a server from the configuration.
 func (c *Configuration) RemoveServer(id transport.NodeID) error {
-	err := c.submit(func() raft.Future { return c.node.raft.RemoveServer(id.RaftID(), 0, configChangeTimeout) })
+	err := c.submit(func() raft.Future { return c.replica.raft.RemoveServer(id.RaftID(), 0, configChangeTimeout) })
 	if err != nil {
 		return fmt.Errorf("removing %s: %w", id, err)
 	}
@@ -94,36 +91,37 @@ const maxLearnerLag = 8
 // the call until it returns true, which means that node has nearly caught up. AddLearner does not wait for
 // the configuration change, which may never commit if another voter is down.
 func (c *Configuration) AddLearner(node transport.NodeID) (ready bool) {
-	c.versions.wakeForChange()
-	if !c.versions.IsSettled() {
+	r := c.replica
+	r.Versions.wakeForChange()
+	if !r.Versions.IsSettled() {
 		return false
 	}
-	if !c.node.Servers().Contains(node) {
-		c.life.calls.Go(func() { _ = c.AddNonvoter(node) }) // on failure, the next call retries
+	if !r.Servers().Contains(node) {
+		r.life.calls.Go(func() { _ = c.AddNonvoter(node) }) // on failure, the next call retries
 		return false
 	}
-	if c.node.MatchIndex(node)+maxLearnerLag >= c.node.raft.LastIndex() {
+	if r.MatchIndex(node)+maxLearnerLag >= r.raft.LastIndex() {
 		return true
 	}
 	// After a failed append, Raft does not retry until the next log entry or its one-minute timeout.
 	if last := c.lastResend.Load(); last == nil || time.Since(*last) > resendInterval {
 		now := time.Now()
 		c.lastResend.Store(&now)
-		c.leadership.triggerReplication()
+		r.Leadership.triggerReplication()
 	}
 	return false
 }
 
 // RemoveLearner removes a non-voter that [Configuration.AddLearner] added.
 func (c *Configuration) RemoveLearner(node transport.NodeID) {
-	if suffrage, ok := c.node.Servers().Suffrage(node); ok && suffrage == raft.Nonvoter {
-		c.life.calls.Go(func() { _ = c.RemoveServer(node) })
+	if suffrage, ok := c.replica.Servers().Suffrage(node); ok && suffrage == raft.Nonvoter {
+		c.replica.life.calls.Go(func() { _ = c.RemoveServer(node) })
 	}
 }
 
 // PendingChange returns the index of the latest configuration entry, or 0 if that is known to be committed.
 func (c *Configuration) PendingChange() uint64 {
-	return c.scan.find(c.fsm.log, c.node.raft.CommitIndex(), c.fsm.lastPosition())
+	return c.scan.find(c.replica.log, c.replica.raft.CommitIndex(), c.replica.fsm.lastPosition())
 }
 
 // A changeScan searches the uncommitted end of a log for a configuration entry. It caches the result, because after a

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -55,22 +54,25 @@ func IsIncomplete(err error) bool {
 		errors.Is(err, raft.ErrLogNotFound)
 }
 
-// A directory is the data directory of a node: a [datadir.Dir], or [noDirectory].
-type directory interface {
-	Path() string
-	Join(transport.Incarnation, transport.ClusterID) error
-	// RaiseProtocolVersion records that the directory contains data in the given protocol version, so that an older
-	// release can tell that it cannot use it. It must be called before any such data is stored.
-	RaiseProtocolVersion(uint8) error
-	RecordFiles() error
-	Watch(context.Context) error
+// raiseProtocolVersion records that the data directory, if any, contains data in the given protocol version, so that
+// an older release can tell that it cannot use it. It must be called before any such data is stored.
+func (g *Group) raiseProtocolVersion(version uint8) error {
+	if g.metadata.dir == nil {
+		return nil
+	}
+	return g.metadata.dir.RaiseProtocolVersion(version)
 }
 
-// noDirectory is the directory of a node that keeps everything in memory.
-type noDirectory struct{}
-
-func (noDirectory) Path() string                                          { return "" }
-func (noDirectory) Join(transport.Incarnation, transport.ClusterID) error { return nil }
-func (noDirectory) RaiseProtocolVersion(uint8) error                      { return nil }
-func (noDirectory) RecordFiles() error                                    { return nil }
-func (noDirectory) Watch(context.Context) error                           { return nil }
+// watchDirectory starts a task that stops the node if files disappear from its data directory. It lists the files
+// before it starts the task, because a write can be acknowledged before the task first runs.
+func (r *Replica) watchDirectory(dir *datadir.Dir) {
+	err := dir.RecordFiles()
+	r.life.tasks.Go(func() {
+		if err == nil {
+			err = dir.Watch(r.life.ctx)
+		}
+		if err != nil {
+			r.life.onFailure(err)
+		}
+	})
+}

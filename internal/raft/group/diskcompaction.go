@@ -30,19 +30,20 @@ const (
 
 // compact is one attempt of the [compactor].
 func (s *diskStorage) compact() (again bool) {
+	r := s.replica
 	s.limitTransfers()
 	err := s.compactIfDue()
-	if err != nil && s.life.ctx.Err() == nil {
-		s.logger.Warn("failed to write snapshot", "event", "snapshot_failed", "error", err)
-		wait.Sleep(s.life.ctx, snapshotRetryInterval)
+	if err != nil && r.life.ctx.Err() == nil {
+		r.logger.Warn("failed to write snapshot", "event", "snapshot_failed", "error", err)
+		wait.Sleep(r.life.ctx, snapshotRetryInterval)
 	}
-	wait.Sleep(s.life.ctx, compactRetryInterval)
-	return s.fsm.snapshotPredatesDowngrade()
+	wait.Sleep(r.life.ctx, compactRetryInterval)
+	return r.Versions.snapshotPredatesDowngrade()
 }
 
 // compactIfDue writes a snapshot and compacts the log, by the rules at the top of this file.
 func (s *diskStorage) compactIfDue() error {
-	urgent := s.compactor.isUrgent()
+	urgent := s.replica.compactor.isUrgent()
 	if s.snapshots.Receiving() {
 		return nil // the incoming snapshot will replace the whole log
 	}
@@ -57,13 +58,13 @@ func (s *diskStorage) compactIfDue() error {
 		keep = lowest
 	}
 	s.log.Pin(keep)
-	return s.compactor.compactNow(s.log, s.budget().LogLimit)
+	return s.replica.compactor.compactNow(s.log, s.replica.Budget().LogLimit)
 }
 
 // isSnapshotDue reports whether the log has grown enough since the newest snapshot.
 func (s *diskStorage) isSnapshotDue() bool {
 	newest := s.snapshots.Newest()
-	return s.log.BytesAfter(newest.Index) > max(s.budget().LogLimit, newest.Size)
+	return s.log.BytesAfter(newest.Index) > max(s.replica.Budget().LogLimit, newest.Size)
 }
 
 // limitTransfers cancels this replica's snapshot transfers if the node retains too many log entries for
@@ -72,9 +73,13 @@ func (s *diskStorage) limitTransfers() {
 	if _, ok := s.snapshots.Transferring(transferGracePeriod); !ok {
 		return
 	}
-	retained := s.nodeBytesForTransfers()
-	if retained/maxTransferLogBudgets > s.budget().Total {
+	metadata := s.replica.group.metadata
+	retained := metadata.diskBytesForTransfers()
+	for _, g := range metadata.partitionGroups() {
+		retained += g.diskBytesForTransfers()
+	}
+	if retained/maxTransferLogBudgets > s.replica.Budget().Total {
 		s.snapshots.CancelTransfers()
-		s.fsm.logAbortedTransfer(retained)
+		s.replica.fsm.logAbortedTransfer(retained)
 	}
 }

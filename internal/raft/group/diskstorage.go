@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/fsm"
@@ -15,8 +14,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
-	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
-	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -32,81 +29,65 @@ const (
 	snapshotPollInterval = time.Millisecond
 )
 
-// diskStorage is the [medium] of a replica that keeps its log, its votes and its snapshots in a directory.
+// diskStorage is the storage of a replica that keeps its log, its votes and its snapshots in a directory.
 // See diskcompaction.go for when the log is compacted.
 type diskStorage struct {
-	storageConfig
-	diskConfig
+	replica   *Replica
+	dir       string
 	log       *logstore.Durable // also the stable store
 	snapshots *snapshot.FileStore
-	compactor *compactor
 }
 
-// diskConfig holds what only a diskStorage needs.
-type diskConfig struct {
-	dir        string
-	create     bool               // the log must be created; otherwise it must exist
-	timer      *metrics.Stopwatch // measures the duration of appends
-	raftLogger hclog.Logger
-	// nodeBytesForTransfers returns the sum of diskBytesForTransfers over all replicas on this node.
-	nodeBytesForTransfers func() int64
-}
-
-// openDiskStorage opens the storage in disk.dir.
-func openDiskStorage(cfg storageConfig, disk diskConfig) (_ *storage, err error) {
-	s := &diskStorage{storageConfig: cfg, diskConfig: disk}
-	s.compactor = newCompactor(cfg, s.compact)
+// openDiskStorage opens the replica's storage in dir.
+func (r *Replica) openDiskStorage(dir string) (err error) {
+	s := &diskStorage{replica: r, dir: dir}
+	r.disk = s
+	r.compactor.compact = s.compact
+	// The log must exist once the node has joined a cluster. That of a partition is written by [Epochs.Start].
+	create := r.group.isMetadata() && r.Cluster() == 0
 	s.log, err = logstore.OpenDurable(logstore.DurableConfig{
-		Path:             datadir.LogPathIn(disk.dir),
-		Incarnation:      uint64(cfg.node.self.Incarnation),
-		Cluster:          uint64(cfg.node.self.Cluster()),
-		Create:           disk.create,
-		Limit:            cfg.budget().LogLimit,
-		OnFull:           s.compactor.request,
+		Path:             datadir.LogPathIn(dir),
+		Incarnation:      uint64(r.Incarnation),
+		Cluster:          uint64(r.Cluster()),
+		Create:           create,
+		Limit:            r.Budget().LogLimit,
+		OnFull:           r.compactor.request,
 		OnFailure:        s.onDiskFailure,
-		WaitDisconnected: cfg.life.waitDisconnected,
+		WaitDisconnected: r.life.waitDisconnected,
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.log.Close())
 		}
 	}()
+	r.log = s.log
 	if err := s.openSnapshots(); err != nil {
-		return nil, err
+		return err
 	}
-	if err := datadir.Sync(disk.dir); err != nil {
-		return nil, err
+	if err := datadir.Sync(dir); err != nil {
+		return err
 	}
-	stable := newStableStore(cfg, raftrpc.OrderVotes(s.log))
-	resumed, err := raft.HasExistingState(s.log, stable, s.snapshots)
-	if err != nil {
-		return nil, err
-	}
-	return &storage{
-		medium:    s,
-		log:       s.log,
-		stable:    stable,
-		snapshots: s.snapshots,
-		compactor: s.compactor,
-		space:     newLogSpace(cfg, s.compactor),
-		resumed:   resumed,
-	}, nil
+	r.snapshots = s.snapshots
+	r.stable = &stableStore{StableStore: raftrpc.OrderVotes(s.log), replica: r}
+	r.resumed, err = raft.HasExistingState(r.log, r.stable, r.snapshots)
+	return err
 }
 
 // openSnapshots loads the newest usable snapshot, and discards the log unless it continues from that
 // snapshot.
 func (s *diskStorage) openSnapshots() (err error) {
+	r := s.replica
 	s.snapshots, err = snapshot.NewFileStore(snapshot.FileStoreConfig{
 		Dir:      s.dir,
-		Cluster:  func() uint64 { return uint64(s.node.self.Cluster()) },
-		Build:    s.fsm.newSnapshotBuilder,
+		Cluster:  func() uint64 { return uint64(r.Cluster()) },
+		Build:    r.fsm.newSnapshotBuilder,
 		Finished: s.log.SetSnapshotIndex,
 		Timeout:  snapshotStallTimeout,
-		Fail:     s.life.handlePanic,
-		Log:      s.raftLogger,
+		Fail:     r.life.handlePanic,
+		Log:      r.raftLogger,
 	})
 	if err != nil {
 		return err
@@ -119,7 +100,7 @@ func (s *diskStorage) openSnapshots() (err error) {
 	}
 	snap, err := s.snapshots.Load(snapshot.LogRange{First: first, Last: last, Snapshot: snapshotIndex})
 	if loadErr := s.snapshots.LoadErrors(); loadErr != nil {
-		s.logger.Warn("falling back to older snapshot", "event", "snapshot_fallback", "index",
+		r.logger.Warn("falling back to older snapshot", "event", "snapshot_fallback", "index",
 			snap.Index, "error", loadErr)
 	}
 	if err != nil {
@@ -144,18 +125,7 @@ func (s *diskStorage) logContinues(snap raft.SnapshotMeta, first, last uint64) b
 
 // onDiskFailure fails the replica after a disk error that Raft cannot safely continue from.
 func (s *diskStorage) onDiskFailure(err error) {
-	s.life.fail(fmt.Errorf("unrecoverable storage failure: %w", err))
-}
-
-func (*diskStorage) isDurable() bool       { return true }
-func (*diskStorage) logMemory(int64) int64 { return 0 }
-func (*diskStorage) canAppend(int64) bool  { return true }
-
-func (s *diskStorage) beginAppend() { s.timer.Start() }
-
-func (s *diskStorage) endAppend(err error) {
-	s.metrics.Syncs.Add(s.timer.Stop(), 1)
-	s.metrics.Disk.Set(err)
+	s.replica.life.fail(fmt.Errorf("unrecoverable storage failure: %w", err))
 }
 
 // awaitApplyMemory delays applying a log entry of the given size until there is memory for it. That is
@@ -163,60 +133,65 @@ func (s *diskStorage) endAppend(err error) {
 // delay slows writes down to the speed of the disk, so that the snapshot can finish instead of being
 // aborted. [logSpace.Await] does the same for in-memory replicas.
 func (s *diskStorage) awaitApplyMemory(bytes int) {
-	if s.fsm.state.Views.RetainedBytes() == 0 {
+	r := s.replica
+	if r.State().Views.RetainedBytes() == 0 {
 		return
 	}
-	need := min(4*int64(bytes), s.budget().Log/2) // small values need several times their encoded size
+	need := min(4*int64(bytes), r.Budget().Log/2) // small values need several times their encoded size
 	start := time.Now()
-	defer func() { s.metrics.SnapshotWait.Add(int64(time.Since(start))) }()
-	for time.Since(start) < maxSnapshotWait && s.life.ctx.Err() == nil {
-		u := s.fsm.usage()
+	defer func() { r.group.cfg.Metrics.SnapshotWait.Add(int64(time.Since(start))) }()
+	for time.Since(start) < maxSnapshotWait && r.life.ctx.Err() == nil {
+		u := r.fsm.usage()
 		if u.Retained == u.Changes || u.Budget-u.Accounted+u.Changes >= need {
 			return
 		}
-		wait.Sleep(s.life.ctx, snapshotPollInterval)
+		wait.Sleep(r.life.ctx, snapshotPollInterval)
 	}
 }
 
-// observeOldTimestamp ignores the timestamp, because the node may have been down for a long time since it was logged.
-func (*diskStorage) observeOldTimestamp(int64) {}
-
+// takeSnapshot returns the snapshot that Raft needs to compact the log. The state machine must be locked.
 func (s *diskStorage) takeSnapshot() (raft.FSMSnapshot, error) {
-	view, err := s.fsm.state.View()
+	r := s.replica
+	view, err := r.State().View()
 	if err != nil {
 		return nil, err
 	}
 	// Raft's Shutdown can deadlock with a snapshot in progress, so abort the snapshot first.
-	ctx := s.life.ctx
-	stopAbortHook := panics.AfterDone(s.life.fail, ctx, func() { view.Abort(ctx.Err()) })
-	return &diskSnapshot{view: view, onPanic: s.life.handlePanic, stopAbortHook: stopAbortHook}, nil
+	ctx := r.life.ctx
+	stopAbortHook := panics.AfterDone(r.life.fail, ctx, func() { view.Abort(ctx.Err()) })
+	return &diskSnapshot{view: view, onPanic: r.life.handlePanic, stopAbortHook: stopAbortHook}, nil
 }
 
+// isSnapshotBehind reports whether a follower whose log ends at last would reject the snapshot that Raft sends.
 func (s *diskStorage) isSnapshotBehind(last protocol.LogPosition) bool {
 	newest := s.snapshots.Newest()
 	return newest.Index <= last.Index || newest.Term < last.Term
 }
 
-func (s *diskStorage) diskBytesForTransfers() int64 {
-	index, ok := s.snapshots.Transferring(transferGracePeriod)
+// diskBytesForTransfers returns the size of the group's log entries on disk that follow snapshots being sent.
+func (g *Group) diskBytesForTransfers() int64 {
+	r := g.Replica()
+	if r == nil || !r.IsDurable() {
+		return 0
+	}
+	index, ok := r.disk.snapshots.Transferring(transferGracePeriod)
 	if !ok {
 		return 0
 	}
-	return s.log.BytesAfter(index)
+	return r.disk.log.BytesAfter(index)
 }
 
-func (s *diskStorage) removeOlderSnapshot() error {
-	if err := s.snapshots.RemoveOlder(); err != nil && !errors.Is(err, fs.ErrNotExist) {
+// removeOlderSnapshot deletes all but the newest snapshot on disk. It is called on a stopped replica, to make room for
+// the first snapshot of its successor.
+func (r *Replica) removeOlderSnapshot() error {
+	if !r.IsDurable() {
+		return nil
+	}
+	if err := r.disk.snapshots.RemoveOlder(); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("removing an older snapshot: %w", err)
 	}
 	return nil
 }
-
-func (s *diskStorage) setCluster(cluster transport.ClusterID) error {
-	return s.log.SetCluster(uint64(cluster))
-}
-
-func (s *diskStorage) markSealed() error { return markSealed(s.dir) }
 
 // diskSnapshot is a snapshot to be written to disk. Until it is released, the old values of overwritten
 // cache entries stay in memory. It holds no log position, because Raft records that itself.

@@ -8,16 +8,13 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/raft/proposer"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
-	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 	"github.com/inelpandzic/imdgo/snapshot"
@@ -28,223 +25,150 @@ import (
 // With a value of 50 ms, this timer used 1% of a core.
 const commitTimeout = 500 * time.Millisecond
 
-// A replicaFactory assembles the replicas of one group, and connects each to the parts that outlive it.
-type replicaFactory struct {
-	Config
-	number uint16
-	role   role
-	origin uint64
-
-	state   *fsm.Machine
-	clock   *clock.Clock
-	writes  *forward.Queue
-	sender  *forward.Sender
-	limits  *limits
-	seen    *seenTracker
-	contact *leaderContact
-	current *currentReplica
-	disk    metrics.Stopwatch
-
-	local      *localReplicas // this and the next two fields belong to the whole process
-	dir        directory
-	quorumLost func() bool
-
-	maxSnapshotSize func() int64
-	otherLogs       func() (bytes int64, useReserve bool)
+// newReplica returns a replica that has neither storage nor Raft.
+func newReplica(g *Group, id *Identity) *Replica {
+	r := &Replica{
+		Identity:   id,
+		group:      g,
+		life:       newLifetime(g.cfg.Fail, g.cfg.Panicked),
+		trigger:    proposer.NewTrigger(),
+		logger:     g.cfg.Log,
+		raftLogger: newRaftLogger(g.cfg.Log),
+	}
+	r.Leadership = &Leadership{replica: r}
+	r.Configuration = &Configuration{replica: r}
+	r.Voting = &Voting{replica: r}
+	r.Versions = &Versions{replica: r}
+	r.Versions.changedAt.Store(g.State.Clock())
+	r.fsm = &stateMachine{replica: r, group: g}
+	r.time = &timekeeper{replica: r}
+	r.compactor = &compactor{replica: r, requested: make(chan struct{}, 1)}
+	r.space = &logSpace{replica: r}
+	return r
 }
 
-// start starts a replica that is empty, or resumes from disk. dir is the directory for the log and the snapshots, or ""
-// to keep them in memory.
-func (f *replicaFactory) start(id *Identity, pool *rpc.Pool, dir string) (*Replica, error) {
-	r, err := f.open(id, dir)
-	if err != nil {
-		return nil, err
+// openReplica returns a replica that has its storage, but no Raft yet. dir is the directory for the log and the
+// snapshots, or "" to keep them in memory.
+func (g *Group) openReplica(id *Identity, dir string) (*Replica, error) {
+	r := newReplica(g, id)
+	if dir == "" {
+		r.openMemoryStorage()
+		return r, nil
 	}
-	if r.storage.resumed {
-		f.role.onResume()
-	}
-	f.connect(r, pool)
-	return serve(r, f.startRaft(r, f.raftConfig(r)))
-}
-
-// startFromState starts an in-memory replica from the group's current state, at the log position and with the voters
-// that from specifies. resumed is the result of [Replica.Resumed].
-func (f *replicaFactory) startFromState(id *Identity, pool *rpc.Pool, from Epoch, resumed bool) (*Replica, error) {
-	r, err := f.open(id, "")
-	if err != nil {
-		return nil, err
-	}
-	r.storage.resumed = resumed
-	f.connect(r, pool)
-	err = r.fsm.continueAt(from.LogPosition, raft.Configuration{Servers: from.Voters})
-	if err == nil {
-		config := f.raftConfig(r)
-		config.NoSnapshotRestoreOnStart = true // the state machine already holds the state
-		err = f.startRaft(r, config)
-	}
-	return serve(r, err)
-}
-
-// serve makes r accept messages. If Raft has failed to start with startErr, serve closes r instead.
-func serve(r *Replica, startErr error) (*Replica, error) {
-	if startErr != nil {
+	if err := r.openDiskStorage(dir); err != nil {
 		r.life.cancel()
-		return nil, errors.Join(fmt.Errorf("starting Raft: %w", startErr), r.storage.log.Close(), r.rpc.Close())
+		return nil, err
+	}
+	return r, nil
+}
+
+// startReplica starts a replica that is empty, or resumes from dir; see openReplica.
+func (g *Group) startReplica(id *Identity, pool *rpc.Pool, dir string) (*Replica, error) {
+	r, err := g.openReplica(id, dir)
+	if err != nil {
+		return nil, err
+	}
+	if r.resumed && g.isMetadata() { // for a partition, see [Epochs.HideUntilCaughtUp]
+		g.State.Visibility.HideDuringReplay()
+	}
+	r.connect(pool)
+	if err := r.startRaft(r.raftConfig()); err != nil {
+		return nil, r.abortStart(err)
 	}
 	r.rpc.Serve()
 	return r, nil
 }
 
-// open returns a replica that has only its state machine and its storage.
-func (f *replicaFactory) open(id *Identity, dir string) (*Replica, error) {
-	life := newLifetime(f.Fail, f.Panicked)
-	node := &raftNode{self: id}
-	trigger := proposer.NewTrigger()
-	raftLogger := newRaftLogger(f.Log)
-	machine := newStateMachine(fsmConfig{
-		id:             id,
-		role:           f.role,
-		state:          f.state,
-		clock:          f.clock,
-		dir:            f.dir,
-		life:           life,
-		onPanic:        life.handlePanic,
-		term:           node.currentTerm,
-		onRestored:     f.deliverRestored,
-		onReconfigured: trigger.NotifyCommit,
-		budget:         f.limits.Budget,
-		metrics:        f.Metrics,
-		logger:         f.Log,
-		maxSnapshotSize: func() int64 {
-			if !life.started.Load() {
-				return math.MaxInt64 - maxSnapshotOverhead // load the local snapshot even if the budget shrank
-			}
-			return f.maxSnapshotSize()
-		},
-	})
-	storage, err := openStorage(storageConfig{
-		node:      node,
-		life:      life,
-		fsm:       machine,
-		trigger:   trigger,
-		budget:    f.limits.Budget,
-		otherLogs: f.otherLogs,
-		metrics:   f.Metrics,
-		logger:    f.Log,
-	}, diskConfig{
-		dir:                   dir,
-		create:                f.role.createsLog(id),
-		timer:                 &f.disk,
-		raftLogger:            raftLogger,
-		nodeBytesForTransfers: f.local.diskBytesForTransfers,
-	})
-	if err != nil {
-		life.cancel()
-		return nil, err
+// startFromState starts an in-memory replica from the group's current state, at the log position and with the voters
+// that from specifies. resumed is the result of [Replica.Resumed].
+func (g *Group) startFromState(id *Identity, pool *rpc.Pool, from Epoch, resumed bool) (*Replica, error) {
+	r := newReplica(g, id)
+	r.openMemoryStorage()
+	r.resumed = resumed
+	r.connect(pool)
+	if err := r.fsm.continueAt(from.LogPosition, raft.Configuration{Servers: from.Voters}); err != nil {
+		return nil, r.abortStart(err)
 	}
-	machine.attach(storage)
-	return &Replica{
-		Identity:   id,
-		raftNode:   node,
-		number:     f.number,
-		origin:     f.origin,
-		role:       f.role,
-		life:       life,
-		fsm:        machine,
-		storage:    storage,
-		trigger:    trigger,
-		writes:     f.writes,
-		current:    f.current,
-		raftLogger: raftLogger,
-		logger:     f.Log,
-	}, nil
+	config := r.raftConfig()
+	config.NoSnapshotRestoreOnStart = true // the state machine already holds the state
+	if err := r.startRaft(config); err != nil {
+		return nil, r.abortStart(err)
+	}
+	r.rpc.Serve()
+	return r, nil
 }
 
-// connect adds the transport, and the components that use Raft, to the result of open.
-func (f *replicaFactory) connect(r *Replica, pool *rpc.Pool) {
-	node := r.raftNode
+// abortStart closes a replica whose Raft has failed to start, and returns the error to report.
+func (r *Replica) abortStart(cause error) error {
+	r.life.cancel()
+	return errors.Join(fmt.Errorf("starting Raft: %w", cause), r.log.Close(), r.rpc.Close())
+}
+
+// connect creates the transport and the proposer.
+func (r *Replica) connect(pool *rpc.Pool) {
+	g := r.group
 	r.pool = pool
-	r.Voting = &Voting{node: node, log: r.storage.log, resumed: r.storage.resumed}
-	r.Versions = &Versions{node: node, fsm: r.fsm, role: f.role, trigger: r.trigger}
-	r.Leadership = &Leadership{node: node, life: r.life, fsm: r.fsm, group: f.number, logger: f.Log}
-	r.Configuration = &Configuration{
-		node:       node,
-		life:       r.life,
-		fsm:        r.fsm,
-		leadership: r.Leadership,
-		versions:   r.Versions,
-	}
-	r.raftLog = &raftLogStore{
-		logStore:            r.storage.log,
-		node:                node,
-		fsm:                 r.fsm,
-		shouldWithholdEntry: r.Versions.shouldWithholdEntry,
-	}
-	node.rpc = raftrpc.New(f.transportConfig(r))
-	r.Proposer = proposer.New(proposer.Config{
-		Log:     &leaderLog{node: node, fsm: r.fsm, leadership: r.Leadership, pool: pool},
-		Space:   r.storage.space,
-		Limits:  f.limits,
-		Commits: node.rpc.Commits,
-		Role:    f.role,
-		State:   f.state.Planner,
-		Trigger: r.trigger,
-		Clock:   f.clock,
-		Metrics: f.Metrics,
-		Logger:  f.Log,
-	})
-	r.watcher = &watcher{
-		node:       node,
-		life:       r.life,
-		fsm:        r.fsm,
-		proposer:   r.Proposer,
-		leadership: r.Leadership,
-		versions:   r.Versions,
-		sender:     f.sender,
-		contact:    f.contact,
-		logger:     f.Log,
-	}
-}
-
-// transportConfig returns the configuration of r's transport.
-func (f *replicaFactory) transportConfig(r *Replica) raftrpc.Config {
-	c := raftrpc.Config{
-		Pool:    r.pool,
-		Group:   f.number,
-		Self:    r.ID(),
-		Cluster: r.Cluster,
-		Admit:   f.Admit,
-		// The local configuration may be stale, so a sender that is missing from it gets a second check.
-		IsMember: func(sender transport.NodeID, mayQuery bool) bool {
-			return r.Servers().Contains(sender) || f.IsMember == nil || f.IsMember(r.life.ctx, sender, mayQuery)
-		},
-		Intercept: func(message any) (raft.RPCResponse, bool) {
-			if response, handled := r.Voting.intercept(message); handled {
-				return response, true
-			}
-			raftrpc.BypassVoterCheck(message, func() []raft.Server { return r.Servers() })
-			return r.fsm.intercept(message)
-		},
+	r.raftLog = &raftLogStore{logStore: r.log, replica: r}
+	r.rpc = raftrpc.New(raftrpc.Config{
+		Pool:           pool,
+		Group:          g.number,
+		Self:           r.ID(),
+		Cluster:        r.Cluster,
+		Admit:          g.cfg.Admit,
+		IsMember:       r.acceptsRaftFrom,
+		Intercept:      r.intercept,
 		Term:           r.currentTerm,
 		Replicates:     r.isReplicatingTo,
 		Log:            r.raftLog,
-		MaxRequest:     f.limits.maxEntrySize,
-		HasLogSpace:    r.storage.canAppend,
+		MaxRequest:     g.role.maxEntrySize,
+		HasLogSpace:    r.space.canAppend,
 		Suspended:      r.Voting.isSuspended,
 		OnVoteRejected: r.Voting.onRejected,
 		Changed:        &r.changed,
 		OnStart:        r.life.markStarted,
-		Metrics:        f.Metrics,
-		Fail:           f.Panicked,
+		Metrics:        g.cfg.Metrics,
+		Fail:           g.cfg.Panicked,
+		// All voters of a partition's epoch start at about the same time, and no timer would repeat a request that
+		// arrives slightly too early.
+		RetryUnstarted: !g.isMetadata(),
+	})
+	r.Proposer = proposer.New(proposer.Config{
+		Log:     leaderLog{r},
+		Space:   r.space,
+		Limits:  g,
+		Commits: r.rpc.Commits,
+		Role:    g.role,
+		State:   g.State.Planner,
+		Trigger: r.trigger,
+		Clock:   g.Clock,
+		Metrics: g.cfg.Metrics,
+		Logger:  r.logger,
+	})
+}
+
+// acceptsRaftFrom is [raftrpc.Config.IsMember]. The local configuration may be stale, so a sender that is missing from
+// it gets a second check.
+func (r *Replica) acceptsRaftFrom(sender transport.NodeID, mayQuery bool) bool {
+	if r.Servers().Contains(sender) {
+		return true
 	}
-	f.role.configureTransport(&c)
-	return c
+	isMember := r.group.cfg.IsMember
+	return isMember == nil || isMember(r.life.ctx, sender, mayQuery)
+}
+
+// intercept is [raftrpc.Config.Intercept].
+func (r *Replica) intercept(message any) (raft.RPCResponse, bool) {
+	if response, handled := r.Voting.intercept(message); handled {
+		return response, true
+	}
+	raftrpc.BypassVoterCheck(message, func() []raft.Server { return r.Servers() })
+	return r.fsm.intercept(message)
 }
 
 // raftConfig returns the Raft configuration. The timeouts must tolerate a busy process: with a 150 ms
 // leader lease, four spinning goroutines caused 18 elections in 10 s. Automatic snapshots are disabled,
 // because Raft counts entries instead of bytes; see [compactor].
-func (f *replicaFactory) raftConfig(r *Replica) *raft.Config {
+func (r *Replica) raftConfig() *raft.Config {
 	c := raft.DefaultConfig()
 	c.ProtocolVersion = raftrpc.ProtocolVersion
 	c.LocalID = r.ID().RaftID()
@@ -255,13 +179,18 @@ func (f *replicaFactory) raftConfig(r *Replica) *raft.Config {
 	c.ShutdownOnRemove = false // the membership layer starts a new incarnation instead
 	c.SnapshotThreshold = math.MaxUint64
 	c.SnapshotInterval = 24 * time.Hour
-	f.role.configureRaft(c)
+	if !r.group.isMetadata() {
+		c.HeartbeatTimeout = partitionRaftTimeout
+		c.ElectionTimeout = partitionRaftTimeout
+		c.LeaderLeaseTimeout = partitionRaftTimeout
+		c.CommitTimeout = partitionRaftTimeout
+	}
 	return c
 }
 
 // startRaft starts Raft. Raft panics if it cannot read its log or write its term, and startRaft returns such a panic as
 // an error.
-func (f *replicaFactory) startRaft(r *Replica, config *raft.Config) (err error) {
+func (r *Replica) startRaft(config *raft.Config) (err error) {
 	defer func() {
 		p := recover()
 		if p == nil {
@@ -273,30 +202,40 @@ func (f *replicaFactory) startRaft(r *Replica, config *raft.Config) (err error) 
 		err = fmt.Errorf("%v", p)
 	}()
 	guarded, err := raftrpc.GuardTruncation(r.raftLog, func(err error) {
-		f.Log.Warn("failed to replace conflicting log entries", "event", "log_replace_failed", "error", err)
+		r.logger.Warn("failed to replace conflicting log entries", "event", "log_replace_failed", "error", err)
 	})
 	if err != nil {
 		return err
 	}
-	return r.raftNode.start(config, r.fsm, guarded)
+	r.raft, err = raft.NewRaft(config, r.fsm, guarded, r.stable, r.snapshots, r.rpc)
+	if err != nil {
+		return err
+	}
+	// Raft calls the filter right after each change of its state, whereas it may drop what it sends to a channel.
+	r.raft.RegisterObserver(raft.NewObserver(nil, false, func(*raft.Observation) bool {
+		defer panics.Catch(r.life.handlePanic)
+		r.changed.Broadcast()
+		return false
+	}))
+	return nil
 }
 
 // deliverRestored is called after a snapshot is installed. The snapshot may include operations of local callers.
 // This node never applied those itself, so deliverRestored looks up their results in the restored state.
-func (f *replicaFactory) deliverRestored() {
-	f.writes.Restored(f.state.Clock(), func(first uint64, count int) ([]command.Result, bool) {
-		return f.state.RetainedResults(f.origin, first, count)
+func (g *Group) deliverRestored() {
+	g.Writes.Restored(g.State.Clock(), func(first uint64, count int) ([]command.Result, bool) {
+		return g.State.RetainedResults(g.Origin, first, count)
 	})
 }
 
-// writeState writes the group's state to the empty directory dir, as the first snapshot of a replica that starts at the
-// position last.
-func (f *replicaFactory) writeState(dir string, id *Identity, last protocol.LogPosition, members Servers) (err error) {
+// WriteSnapshot writes the group's state to the empty directory dir, as the first snapshot of a replica that starts at
+// the position last with the given members.
+func (g *Group) WriteSnapshot(dir string, id *Identity, last protocol.LogPosition, members Servers) (err error) {
 	log, err := logstore.OpenDurable(logstore.DurableConfig{
 		Path:             datadir.LogPathIn(dir),
 		Incarnation:      uint64(id.Incarnation),
 		Create:           true,
-		Limit:            f.limits.Budget().LogLimit,
+		Limit:            g.Budget().LogLimit,
 		OnFull:           func() {},
 		OnFailure:        func(error) {},
 		WaitDisconnected: func() bool { return false },
@@ -314,12 +253,12 @@ func (f *replicaFactory) writeState(dir string, id *Identity, last protocol.LogP
 		Cluster:  func() uint64 { return uint64(id.Cluster()) },
 		Finished: log.SetSnapshotIndex,
 		Timeout:  snapshotStallTimeout,
-		Log:      newRaftLogger(f.Log),
+		Log:      newRaftLogger(g.cfg.Log),
 	})
 	if err != nil {
 		return err
 	}
-	view, err := f.state.View()
+	view, err := g.State.View()
 	if err != nil {
 		return err
 	}

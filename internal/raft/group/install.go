@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 
 	"github.com/hashicorp/raft"
 
@@ -74,7 +75,7 @@ func (in *incomingSnapshot) addRecord(b []byte) error {
 	if !in.started {
 		declaredSize, _ = in.Remaining() // excludes the first chunk, which already arrived
 		in.builder.SetProtocolVersion(in.ProtocolVersion())
-		if err := in.fsm.dir.RaiseProtocolVersion(in.ProtocolVersion()); err != nil {
+		if err := in.fsm.group.raiseProtocolVersion(in.ProtocolVersion()); err != nil {
 			return err
 		}
 	}
@@ -94,7 +95,7 @@ func (in *incomingSnapshot) addRecord(b []byte) error {
 	}
 	if shouldAccount {
 		in.started = true
-		failpoint.At("snapshot started", in.fsm.clock.Source)
+		failpoint.At("snapshot started", in.fsm.group.Clock.Source)
 		return in.fsm.accountIncoming(in, built, declaredSize)
 	}
 	return nil
@@ -106,6 +107,14 @@ func (in *incomingSnapshot) setLimit(bytes int64) {
 	in.limit = bytes
 }
 
+// maxSnapshotSize returns the size in bytes of the largest acceptable snapshot.
+func (m *stateMachine) maxSnapshotSize() int64 {
+	if !m.replica.life.started.Load() {
+		return math.MaxInt64 - maxSnapshotOverhead // load the local snapshot even if the budget shrank
+	}
+	return m.group.role.maxSnapshotSize()
+}
+
 // errSnapshotTooLarge is returned for a snapshot that does not fit in this node's memory.
 var errSnapshotTooLarge = errors.New("snapshot exceeds the memory budget")
 
@@ -114,7 +123,7 @@ var errSnapshotTooLarge = errors.New("snapshot exceeds the memory budget")
 // reports its budget in its requests, and the leader may have evicted enough cache entries by the time it
 // retries.
 func (m *stateMachine) rejectOversized(size, limit int64) error {
-	m.logger.Warn("rejected snapshot that exceeds the memory budget",
+	m.replica.logger.Warn("rejected snapshot that exceeds the memory budget",
 		"event", "snapshot_rejected", "bytes", size, "budget_bytes", limit)
 	return fmt.Errorf("%w: %d bytes, limit is %d", errSnapshotTooLarge, size, limit)
 }
@@ -133,7 +142,7 @@ func (in *incomingSnapshot) Cancel() {
 	defer in.fsm.mu.Unlock()
 	if in.fsm.incoming == in {
 		in.fsm.setIncoming(nil)
-		in.fsm.state.Balancer.SetIncomingSnapshotBytes(0)
+		in.fsm.group.State.Balancer.SetIncomingSnapshotBytes(0)
 		in.fsm.keepWithinBudget() // the node was allowed more memory while it received the snapshot; see usageLocked
 	}
 }
@@ -143,7 +152,7 @@ func (in *incomingSnapshot) Cancel() {
 func (m *stateMachine) accountIncoming(in *incomingSnapshot, account fsm.Account, minSize int64) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.life.ctx.Err(); err != nil {
+	if err := m.replica.life.ctx.Err(); err != nil {
 		return err // the replica is stopping, and must leave the state intact for its successor
 	}
 	// Log entries may have been appended since checkSnapshot accepted the snapshot, so check again. Skip
@@ -153,7 +162,7 @@ func (m *stateMachine) accountIncoming(in *incomingSnapshot, account fsm.Account
 	}
 	in.account = account
 	m.dropStateIfNeeded(minSize)
-	m.state.Balancer.SetIncomingSnapshotBytes(account.Used)
+	m.group.State.Balancer.SetIncomingSnapshotBytes(account.Used)
 	m.keepWithinBudget()
 	return nil
 }
@@ -188,8 +197,8 @@ func (m *stateMachine) dropStateIfNeeded(minSize int64) {
 	if m.incoming == nil || m.stateDropped.Load() {
 		return
 	}
-	used := m.state.Account().Used
-	if used == 0 || used+max(minSize, m.incoming.account.Used) <= m.budget().Entries {
+	used := m.group.State.Account().Used
+	if used == 0 || used+max(minSize, m.incoming.account.Used) <= m.group.Budget().Entries {
 		return
 	}
 	last := m.lastPositionLocked()
@@ -198,8 +207,8 @@ func (m *stateMachine) dropStateIfNeeded(minSize int64) {
 		return
 	}
 	m.stateDropped.Store(true)
-	m.state.Reset()
-	m.logger.Info("discarded local state to make room for a snapshot; reads will miss until it is installed",
+	m.group.State.Reset()
+	m.replica.logger.Info("discarded local state to make room for a snapshot; reads will miss until it is installed",
 		"event", "state_dropped",
 		"bytes", used, "index", m.meta.Index, "snapshot_index", m.incoming.meta.Index)
 }
@@ -221,7 +230,7 @@ func (m *stateMachine) intercept(message any) (raft.RPCResponse, bool) {
 	header := raft.RPCHeader{ProtocolVersion: raftrpc.ProtocolVersion}
 	switch req := message.(type) {
 	case *raft.RequestVoteRequest:
-		failpoint.At("vote requested", m.clock.Source)
+		failpoint.At("vote requested", m.group.Clock.Source)
 	case *raft.InstallSnapshotRequest:
 		if included, rejected := m.checkSnapshot(req); rejected {
 			return raft.RPCResponse{Response: &raft.InstallSnapshotResponse{
@@ -234,11 +243,11 @@ func (m *stateMachine) intercept(message any) (raft.RPCResponse, bool) {
 		if m.stateDropped.Load() {
 			return raft.RPCResponse{Response: &raft.AppendEntriesResponse{
 				RPCHeader:      header,
-				Term:           m.term(),
+				Term:           m.replica.currentTerm(),
 				NoRetryBackoff: req.PrevLogEntry > 0,
 			}}, true
 		}
-		raftrpc.NormalizeAppend(req, m.log, m.applied)
+		raftrpc.NormalizeAppend(req, m.replica.log, m.applied)
 	}
 	return raft.RPCResponse{}, false
 }
@@ -258,7 +267,7 @@ func (m *stateMachine) checkSnapshot(req *raft.InstallSnapshotRequest) (included
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var entry raft.Log
-	matches := m.log.GetLog(req.LastLogIndex, &entry) == nil && entry.Term == req.LastLogTerm
+	matches := m.replica.log.GetLog(req.LastLogIndex, &entry) == nil && entry.Term == req.LastLogTerm
 	if !m.stateDropped.Load() && (matches || req.LastLogIndex <= m.meta.Index) {
 		return true, true
 	}
@@ -288,17 +297,19 @@ var errStateDropped = errors.New("local state was discarded to make room for an 
 // and only replaces the state with the decoded one. Until then, readers see the old state, or an empty one
 // if the old state was discarded to make room.
 func (m *stateMachine) Restore(rc io.ReadCloser) (err error) {
-	defer panics.CatchError(m.onPanic, &err)
-	in, ok := m.storage.snapshots.Received()
+	defer panics.CatchError(m.replica.life.handlePanic, &err)
+	in, ok := m.replica.snapshots.Received()
 	if !ok {
 		return errors.Join(errors.New("restoring snapshot: no snapshot was received"), rc.Close())
 	}
 	s := in.(*incomingSnapshot) // all builders come from [stateMachine.newSnapshotBuilder]
-	failpoint.At("snapshot received", m.clock.Source)
+	failpoint.At("snapshot received", m.group.Clock.Source)
 	last := m.install(s)
 	m.advanced.Broadcast()
 	m.finishRestore()
-	m.role.logSnapshot(last)
+	if m.group.isMetadata() { // snapshots of partitions are routine: that is how they move
+		m.replica.logger.Info("installed snapshot", "event", "snapshot_installed", "index", last)
+	}
 	return rc.Close()
 }
 
@@ -309,9 +320,9 @@ func (m *stateMachine) install(s *incomingSnapshot) (last uint64) {
 	// Do not use the snapshot's Raft index. An on-disk snapshot may end with one of Raft's internal
 	// entries, which never reach the state machine.
 	last = s.builder.Account().Index
-	m.role.markSeen(m.id, last)
-	m.state.Adopt(s.builder)
-	m.version.since.Store(m.state.Clock())
+	m.markSeen(last)
+	m.group.State.Adopt(s.builder)
+	m.replica.Versions.changedAt.Store(m.group.State.Clock())
 	m.lastApplied.Store(last)
 	m.meta = s.meta
 	m.setIncoming(nil)
@@ -321,8 +332,11 @@ func (m *stateMachine) install(s *incomingSnapshot) (last uint64) {
 
 // finishRestore tells the clock and the waiting callers of a restored state, if the replica is the current one.
 func (m *stateMachine) finishRestore() {
-	if m.life.current.Load() {
-		m.role.restoreClock(&m.time, m.state.Clock())
-		m.onRestored()
+	if !m.replica.isCurrent() {
+		return
 	}
+	if m.group.isMetadata() {
+		m.replica.time.observeSnapshot(m.group.State.Clock())
+	}
+	m.group.deliverRestored()
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/memory"
-	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -31,26 +30,9 @@ type installFixture struct {
 }
 
 func newInstallFixture(t *testing.T, budget int64) *installFixture {
-	limits := memory.Budget{Entries: budget, Log: 1 << 30, LogLimit: 1 << 30}
-	r := newStateMachine(fsmConfig{
-		id:              new(Identity),
-		role:            &metadataRole{seen: new(seenTracker), logger: hclog.NewNullLogger()},
-		dir:             noDirectory{},
-		metrics:         new(metrics.Node),
-		state:           fsm.New(nil),
-		clock:           clock.New(clock.System{}, clock.Hooks{}),
-		life:            newLifetime(func(err error) { t.Error(err) }, nil),
-		term:            func() uint64 { return 5 },
-		onRestored:      func() {},
-		onReconfigured:  func() {},
-		budget:          func() memory.Budget { return limits },
-		maxSnapshotSize: func() int64 { return 1 << 40 },
-		logger:          hclog.NewNullLogger(),
-	})
-	r.attach(newMemoryStorage(storageConfigOf(r)))
-	ring := r.log.(retainingLog).Ring
-	b := &installFixture{t, r, raftLogStore{logStore: ring, fsm: r,
-		shouldWithholdEntry: func(*raft.Log) bool { return false }}}
+	r := newIdleReplica(t, memory.Budget{Entries: budget, Log: 1 << 30, LogLimit: 1 << 30}, clock.System{})
+	r.term.Store(5)
+	b := &installFixture{t, r.fsm, raftLogStore{logStore: r.log.(retainingLog).Ring, replica: r}}
 	for i := range uint64(10) {
 		if err := b.raft.StoreLog(entryAt(i + 1)); err != nil {
 			t.Fatal(err)
@@ -62,17 +44,16 @@ func newInstallFixture(t *testing.T, budget int64) *installFixture {
 	return b
 }
 
-// storageConfigOf returns the configuration of a storage for m. The storage never compacts its log.
-func storageConfigOf(m *stateMachine) storageConfig {
-	m.life.calls.Close()
-	return storageConfig{
-		life:      m.life,
-		fsm:       m,
-		budget:    m.budget,
-		otherLogs: func() (int64, bool) { return 0, false },
-		metrics:   m.metrics,
-		logger:    m.logger,
-	}
+// newIdleReplica returns an in-memory replica of a metadata group. It runs no Raft, and never compacts its log.
+func newIdleReplica(t *testing.T, budget memory.Budget, source clock.Source) *Replica {
+	g := NewMetadata(MetadataConfig{
+		Config: Config{Budget: budget, Fail: func(err error) { t.Error(err) }, Log: hclog.NewNullLogger()},
+		Source: source,
+	})
+	r := newReplica(g, new(Identity))
+	r.openMemoryStorage()
+	r.life.calls.Close()
+	return r
 }
 
 func entryAt(index uint64) *raft.Log {
@@ -116,8 +97,8 @@ func (b *installFixture) receiveHalf() snapshot.Builder {
 	if _, err := in.Write(stream[:len(stream)/2]); err != nil {
 		b.Fatal(err)
 	}
-	if !b.stateDropped.Load() || b.state.Index() != 0 || b.state.Account().Entries != 0 {
-		b.Fatalf("the old state was not dropped: %+v", b.state.Account())
+	if !b.stateDropped.Load() || b.group.State.Index() != 0 || b.group.State.Account().Entries != 0 {
+		b.Fatalf("the old state was not dropped: %+v", b.group.State.Account())
 	}
 	return in
 }
@@ -144,7 +125,7 @@ func TestEntriesAreIgnoredWhileStateIsDropped(t *testing.T) {
 	}
 	b.Apply(entryAt(6))
 	b.StoreConfiguration(7, raft.Configuration{})
-	if b.state.Index() != 0 || b.state.Account().Used != 0 || b.meta.Index != 5 {
+	if b.group.State.Index() != 0 || b.group.State.Account().Used != 0 || b.meta.Index != 5 {
 		t.Errorf("queued entries were applied to a dropped state: %+v", b.meta)
 	}
 	if _, err := b.view(); !errors.Is(err, errStateDropped) {
@@ -161,20 +142,21 @@ func TestEntriesAreIgnoredWhileStateIsDropped(t *testing.T) {
 	if err := in.Close(); err != nil {
 		t.Fatal(err)
 	}
-	b.storage.snapshots = receivedStore{in: in}
+	b.replica.snapshots = receivedStore{in: in}
 	if err := b.Restore(io.NopCloser(nil)); err != nil {
 		t.Fatal(err)
 	}
 	// An on-disk snapshot can end with a barrier, which no replica applies. If its index got into a
 	// bookmark, other nodes would wait for it until the next write.
-	if _, seenIndex := b.role.(*metadataRole).seen.load(); seenIndex != 8 {
+	if _, seenIndex := b.group.Seen(); seenIndex != 8 {
 		t.Errorf("readers have seen entry %d, want 8, the last one that was applied", seenIndex)
 	}
-	if b.stateDropped.Load() || b.state.Account().Entries != 8 || b.meta.Index != 500 {
-		t.Errorf("after the second transfer: got %+v at %+v, want 8 entries at index 500", b.state.Account(), b.meta)
+	if b.stateDropped.Load() || b.group.State.Account().Entries != 8 || b.meta.Index != 500 {
+		t.Errorf("after the second transfer: got %+v at %+v, want 8 entries at index 500",
+			b.group.State.Account(), b.meta)
 	}
 	b.Apply(entryAt(501))
-	if b.state.Index() != 501 {
+	if b.group.State.Index() != 501 {
 		t.Error("the entry after the snapshot was not applied")
 	}
 }
@@ -186,7 +168,7 @@ func TestEntryThatDropsTheStateSetsTheClock(t *testing.T) {
 	if _, err := b.startSnapshot(500, 3).Write(snapshotOf(t, 4)); err != nil {
 		t.Fatal(err)
 	}
-	b.time.caughtUp.Store(true)
+	b.replica.time.caughtUp.Store(true)
 	if b.stateDropped.Load() {
 		t.Fatal("the old state was dropped before the entry")
 	}
@@ -194,7 +176,7 @@ func TestEntryThatDropsTheStateSetsTheClock(t *testing.T) {
 	if !b.stateDropped.Load() || b.meta.Index != 6 {
 		t.Fatalf("dropped = %v at %+v, want true at index 6", b.stateDropped.Load(), b.meta)
 	}
-	if now := b.clock.Now(); now < 6 || now > int64(time.Minute) {
+	if now := b.group.Clock.Now(); now < 6 || now > int64(time.Minute) {
 		t.Errorf("the clock is at %d, want timestamp 6 plus the elapsed time", now)
 	}
 }
@@ -265,7 +247,7 @@ func TestAppendDoesNotWaitForApply(t *testing.T) {
 	go func() {
 		_, handled := b.intercept(&raft.AppendEntriesRequest{Term: 5, PrevLogEntry: 10,
 			Entries: []*raft.Log{entryAt(11)}})
-		accepted <- !handled && b.storage.canAppend(100)
+		accepted <- !handled && b.replica.space.canAppend(100)
 	}()
 	select {
 	case ok := <-accepted:
@@ -385,18 +367,18 @@ func TestOldStateIsDroppedOnlyIfNeeded(t *testing.T) {
 
 func TestIncomingSnapshotTakesFreeMemoryBack(t *testing.T) {
 	b := newInstallFixture(t, 2_000_000)
-	b.state.Balancer.SetLocalShare(0)
-	b.state.Balancer.LendFreeMemory(b.budget().Entries)
-	free := b.state.Local.Limit()
+	b.group.State.Balancer.SetLocalShare(0)
+	b.group.State.Balancer.LendFreeMemory(b.group.Budget().Entries)
+	free := b.group.State.Local.Limit()
 	in := b.startSnapshot(500, 3)
 	if _, err := in.Write(snapshotOf(t, 8)); err != nil {
 		t.Fatal(err)
 	}
-	if got := b.state.Local.Limit(); got > free-800_000 {
+	if got := b.group.State.Local.Limit(); got > free-800_000 {
 		t.Errorf("Local.Limit() = %d with %d bytes free, want 800,000 left for the snapshot", got, free)
 	}
-	if in.Cancel(); b.state.Local.Limit() != free {
-		t.Errorf("node-local data may use %d bytes after the transfer, want %d", b.state.Local.Limit(), free)
+	if in.Cancel(); b.group.State.Local.Limit() != free {
+		t.Errorf("node-local data may use %d bytes after the transfer, want %d", b.group.State.Local.Limit(), free)
 	}
 }
 
@@ -414,7 +396,7 @@ func TestSnapshotIsRejectedIfEntriesArriveFirst(t *testing.T) {
 		if _, err := in.Write(snapshotOf(t, 8)); !errors.Is(err, errSnapshotTooOld) {
 			t.Errorf("snapshot at %+v, log at index 12, term 2: got %v, want errSnapshotTooOld", older, err)
 		}
-		if b.stateDropped.Load() || b.state.Account().Entries != 5 {
+		if b.stateDropped.Load() || b.group.State.Account().Entries != 5 {
 			t.Error("the node has lost its state")
 		}
 	}
@@ -441,8 +423,8 @@ func TestOldStateIsDroppedWhenReceivedEntriesExceedBudget(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer view.Close()
-	if old, needs := b.state.Account().Used, m.Account().Used; old+view.Size() > b.budget().Entries ||
-		old+needs <= b.budget().Entries {
+	if old, needs := b.group.State.Account().Used, m.Account().Used; old+view.Size() > b.group.Budget().Entries ||
+		old+needs <= b.group.Budget().Entries {
 		t.Fatalf("bad test setup: new state of %d bytes, old state of %d, stream of %d", needs, old,
 			view.Size())
 	}
@@ -451,8 +433,8 @@ func TestOldStateIsDroppedWhenReceivedEntriesExceedBudget(t *testing.T) {
 	_, err = view.WriteTo(writerFunc(func(p []byte) (int, error) {
 		n, err := in.Write(p)
 		keptFirst = keptFirst || !b.stateDropped.Load()
-		if now := b.usageLocked(); now.Accounted-now.Log > b.budget().Entries {
-			t.Errorf("old and new state use %d bytes, want at most %d", now.Accounted-now.Log, b.budget().Entries)
+		if now := b.usageLocked(); now.Accounted-now.Log > b.group.Budget().Entries {
+			t.Errorf("old and new state use %d bytes, want at most %d", now.Accounted-now.Log, b.group.Budget().Entries)
 		}
 		return n, err
 	}))
@@ -467,7 +449,10 @@ func TestOldStateIsDroppedWhenReceivedEntriesExceedBudget(t *testing.T) {
 func TestSnapshotAboveBudgetIsRejected(t *testing.T) {
 	testtier.Long(t)
 	b := newInstallFixture(t, 1_000_000)
-	b.maxSnapshotSize = func() int64 { return 500_000 }
+	budget := b.group.Budget()
+	budget.Total = 500_000
+	b.group.SetBudget(budget)
+	b.replica.life.markStarted()
 	if _, err := b.startSnapshot(500, 3).Write(snapshotOf(t, 8)); !errors.Is(err, errSnapshotTooLarge) {
 		t.Errorf("800 kB snapshot: got %v, want errSnapshotTooLarge", err)
 	}
@@ -496,11 +481,12 @@ func TestSnapshotAboveBudgetIsRejected(t *testing.T) {
 func TestFollowerWarnsIfLeaderClockIsAhead(t *testing.T) {
 	var log bytes.Buffer
 	b := newInstallFixture(t, 1_000_000)
-	b.time.logger = hclog.New(&hclog.LoggerOptions{Output: &log})
-	b.time.caughtUp.Store(true)
+	b.replica.logger = hclog.New(&hclog.LoggerOptions{Output: &log})
+	b.replica.time.caughtUp.Store(true)
 	for i, timestamp := range []time.Duration{time.Second, 30 * time.Second, time.Hour} {
 		p := command.Batch{FirstPending: 1, First: 1, Origin: 1}
-		b.Apply(&raft.Log{Index: uint64(11 + i), Term: b.term(), Data: encodeEntry(&p, int64(timestamp))})
+		data := encodeEntry(&p, int64(timestamp))
+		b.Apply(&raft.Log{Index: uint64(11 + i), Term: b.replica.currentTerm(), Data: data})
 		if warned := strings.Contains(log.String(), "leader_clock_ahead"); warned != (timestamp == time.Hour) {
 			t.Errorf("timestamp %v: warned = %v, want a warning only for 1h", timestamp, warned)
 		}

@@ -8,37 +8,28 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/transport"
-	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // leaderLog is the Raft log as the proposer sees it. It implements [proposer.Log].
-type leaderLog struct {
-	node       *raftNode
-	fsm        *stateMachine
-	leadership *Leadership
-	pool       *rpc.Pool
-}
-
-// IsLeader reports whether this node is the leader.
-func (l *leaderLog) IsLeader() bool { return l.node.IsLeader() }
+type leaderLog struct{ *Replica }
 
 // Applied returns the position of the last applied entry.
-func (l *leaderLog) Applied() protocol.LogPosition { return l.fsm.applied() }
+func (l leaderLog) Applied() protocol.LogPosition { return l.fsm.applied() }
 
 // Apply appends entry to the Raft log, and waits until this node has applied it.
-func (l *leaderLog) Apply(entry []byte, timeout time.Duration) error {
-	return l.leadership.submit(func() raft.Future { return l.node.raft.Apply(entry, timeout) })
+func (l leaderLog) Apply(entry []byte, timeout time.Duration) error {
+	return l.Leadership.submit(func() raft.Future { return l.raft.Apply(entry, timeout) })
 }
 
 // CatchUp waits until this node has applied all commands in its log, which include everything that previous
 // leaders committed. Raft's Barrier does the same, but appends an entry, and so costs another round trip
 // after each election.
-func (l *leaderLog) CatchUp(ctx context.Context) bool {
+func (l leaderLog) CatchUp(ctx context.Context) bool {
 	var last raft.Log
 	index := l.fsm.lastApplied.Load()
 	// An error means that the log is empty because all its entries were applied and compacted.
-	if err := l.fsm.log.GetLog(l.node.raft.LastIndex(), &last); err == nil {
-		index = lastCommand(l.fsm.log, last, l.fsm.lastApplied.Load)
+	if err := l.log.GetLog(l.raft.LastIndex(), &last); err == nil {
+		index = lastCommand(l.log, last, l.fsm.lastApplied.Load)
 	}
 	if !l.fsm.awaitApplied(ctx, index) {
 		return false
@@ -48,11 +39,11 @@ func (l *leaderLog) CatchUp(ctx context.Context) bool {
 }
 
 // MatchIndexes returns the match index of each connected follower for which it is known.
-func (l *leaderLog) MatchIndexes() map[transport.NodeID]uint64 {
+func (l leaderLog) MatchIndexes() map[transport.NodeID]uint64 {
 	indexes := make(map[transport.NodeID]uint64)
-	for _, s := range l.node.Servers() {
+	for _, s := range l.Servers() {
 		id := transport.NodeID(s.ID)
-		index := l.node.MatchIndex(id)
+		index := l.MatchIndex(id)
 		addr, incarnation, err := id.Split()
 		if index == 0 || err != nil {
 			continue

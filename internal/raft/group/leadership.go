@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -42,11 +41,7 @@ var (
 // Leadership controls the appends to a leader's log, and ends the leadership: by a transfer on request, or when the
 // leader has stalled; see stall.go.
 type Leadership struct {
-	node   *raftNode
-	life   *lifetime
-	fsm    *stateMachine
-	group  uint16 // the group's number, for the log
-	logger hclog.Logger
+	replica *Replica
 
 	gate     logGate
 	attempts transferAttempts
@@ -66,7 +61,7 @@ type logGate struct {
 func (l *Leadership) submit(request func() raft.Future) error {
 	l.gate.requests.Add(1)
 	l.gate.inFlight.Add(1) // before checking closed, so that a transfer cannot overlook this request
-	defer l.node.changed.Broadcast()
+	defer l.replica.changed.Broadcast()
 	defer l.gate.inFlight.Add(-1)
 	if l.gate.closed.Load() {
 		return raft.ErrLeadershipTransferInProgress
@@ -79,8 +74,8 @@ func (l *Leadership) submit(request func() raft.Future) error {
 // pipeline closes, because Raft does not resend in-flight requests until the next append or a timeout, and
 // a batch may be waiting for them.
 func (l *Leadership) triggerReplication() {
-	l.life.calls.Go(func() {
-		_ = l.submit(func() raft.Future { return l.node.raft.Barrier(barrierTimeout) }) // the result is irrelevant
+	l.replica.life.calls.Go(func() {
+		_ = l.submit(func() raft.Future { return l.replica.raft.Barrier(barrierTimeout) }) // the result is irrelevant
 	})
 }
 
@@ -120,8 +115,9 @@ func (a *transferAttempts) add(term uint64, target transport.NodeID) bool {
 // transfer itself. To limit those pauses, each voter is tried only once per term; once all have been tried,
 // the error is [ErrTransferAttempted]. An attempt that has started continues if ctx expires.
 func (l *Leadership) Transfer(ctx context.Context, voters ...transport.NodeID) error {
-	term := l.node.currentTerm()
-	last := l.node.raft.LastIndex()
+	r := l.replica
+	term := r.currentTerm()
+	last := r.raft.LastIndex()
 	voters = l.attempts.untried(term, voters)
 	if len(voters) == 0 {
 		if l.gate.closed.Load() {
@@ -131,7 +127,7 @@ func (l *Leadership) Transfer(ctx context.Context, voters ...transport.NodeID) e
 	}
 	var i int
 	err := l.awaitStep(ctx, term, transferStepTimeout, func() bool {
-		i = slices.IndexFunc(voters, func(id transport.NodeID) bool { return l.node.MatchIndex(id) >= last })
+		i = slices.IndexFunc(voters, func(id transport.NodeID) bool { return r.MatchIndex(id) >= last })
 		return i >= 0
 	})
 	if errors.Is(err, errStepTimeout) {
@@ -141,14 +137,14 @@ func (l *Leadership) Transfer(ctx context.Context, voters ...transport.NodeID) e
 		return err
 	}
 	result := make(chan error, 1)
-	l.life.calls.Go(func() { result <- l.transfer(term, voters[i]) })
+	r.life.calls.Go(func() { result <- l.transfer(term, voters[i]) })
 	select {
 	case err := <-result:
 		return err
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-l.life.ctx.Done():
-		return l.life.ctx.Err()
+	case <-r.life.ctx.Done():
+		return r.life.ctx.Err()
 	}
 }
 
@@ -156,20 +152,22 @@ func (l *Leadership) Transfer(ctx context.Context, voters ...transport.NodeID) e
 // an error. If a leadership transfer has already failed for every voter that has caught up, Resign steps
 // down, so that a regular election chooses the next leader.
 func (l *Leadership) Resign(ctx context.Context, voters []transport.NodeID) error {
-	last := l.node.raft.LastIndex()
+	r := l.replica
+	last := r.raft.LastIndex()
 	err := l.Transfer(ctx, voters...)
-	caughtUp := slices.ContainsFunc(voters, func(id transport.NodeID) bool { return l.node.MatchIndex(id) >= last })
+	caughtUp := slices.ContainsFunc(voters, func(id transport.NodeID) bool { return r.MatchIndex(id) >= last })
 	switch {
-	case !l.node.IsLeader():
+	case !r.IsLeader():
 		return nil
 	case errors.Is(err, ErrTransferAttempted), errors.Is(err, errVotersLagging) && caughtUp:
-		return l.node.StepDown(ctx)
+		return r.StepDown(ctx)
 	}
 	return err
 }
 
 // transfer pauses writes, waits until the target holds the complete log, and tells it to campaign.
 func (l *Leadership) transfer(term uint64, to transport.NodeID) error {
+	r := l.replica
 	if !l.gate.closed.CompareAndSwap(false, true) {
 		return raft.ErrLeadershipTransferInProgress
 	}
@@ -177,39 +175,39 @@ func (l *Leadership) transfer(term uint64, to transport.NodeID) error {
 	if !l.attempts.add(term, to) {
 		return ErrTransferAttempted
 	}
-	err := l.awaitStep(l.life.ctx, term, transferFlushTimeout, func() bool {
-		return l.gate.inFlight.Load() == 0 && l.node.MatchIndex(to) >= l.node.raft.LastIndex()
+	err := l.awaitStep(r.life.ctx, term, transferFlushTimeout, func() bool {
+		return l.gate.inFlight.Load() == 0 && r.MatchIndex(to) >= r.raft.LastIndex()
 	})
 	if err != nil {
 		return fmt.Errorf("replicating the last entries to %s: %w", to, err)
 	}
-	if !l.node.Servers().IsVoter(to) { // Raft would let a removed or demoted target campaign
+	if !r.Servers().IsVoter(to) { // Raft would let a removed or demoted target campaign
 		return fmt.Errorf("%s is no longer a voter", to)
 	}
-	return l.nominate(l.life.ctx, term, to)
+	return l.nominate(r.life.ctx, term, to)
 }
 
 // nominate tells voter to campaign immediately, and waits until this node is no longer the leader of term.
 func (l *Leadership) nominate(ctx context.Context, term uint64, voter transport.NodeID) error {
-	err := l.node.rpc.RequestCampaign(ctx, voter, term)
+	err := l.replica.rpc.RequestCampaign(ctx, voter, term)
 	if err == nil {
 		err = l.awaitStep(ctx, term, transferStepTimeout, func() bool { return false })
 	}
-	if !l.node.isLeaderOf(term) {
+	if !l.replica.isLeaderOf(term) {
 		return nil
 	}
 	return fmt.Errorf("starting an election on %s: %w", voter, err)
 }
 
 // awaitStep waits until done returns true. It fails after timeout, or once this node is no longer the
-// leader of term. done may depend only on what [raftNode.changed] announces.
+// leader of term. done may depend only on what [Replica.changed] announces.
 func (l *Leadership) awaitStep(ctx context.Context, term uint64, timeout time.Duration, done func() bool) error {
 	stepCtx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
-		changed := l.node.changed.Next()
+		changed := l.replica.changed.Next()
 		switch {
-		case !l.node.isLeaderOf(term):
+		case !l.replica.isLeaderOf(term):
 			return raft.ErrNotLeader
 		case done():
 			return nil

@@ -221,7 +221,7 @@ func TestLogDoesNotGrowDuringTransfer(t *testing.T) {
 		result := make(chan error)
 		go func() { result <- l.Leadership.Transfer(t.Context(), l.b.ID) }()
 		synctest.Wait()
-		log := &leaderLog{node: l.raftNode, leadership: l.Leadership}
+		log := leaderLog{l.Replica}
 		for _, err := range []error{log.Apply(nil, time.Second), l.Configuration.DemoteVoter(l.c.ID)} {
 			if !errors.Is(err, raft.ErrLeadershipTransferInProgress) {
 				t.Errorf("got %v, want %v", err, raft.ErrLeadershipTransferInProgress)

@@ -16,7 +16,6 @@ type lifetime struct {
 	calls  panics.Group // goroutines that wait for Raft or for other voters, and may outlive their callers
 
 	started      atomic.Bool           // Raft's goroutines are running
-	current      atomic.Bool           // the replica is its group's current one
 	failure      atomic.Pointer[error] // why the replica failed; nil if it has not
 	disconnected chan struct{}         // closed once no other node can reach the replica
 

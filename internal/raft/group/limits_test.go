@@ -28,7 +28,7 @@ func TestEvictionsResumeIfTheLimitDoesNotRise(t *testing.T) {
 			t.Helper()
 			index, now := g.State.Index()+1, g.Clock.Now()
 			d := command.Decisions{Limit: g.Budget().Restrict(command.Budget{Bytes: b.Capacity}),
-				Defer: g.limits.Deferral()}
+				Defer: g.Deferral()}
 			set := command.AppendSet(nil, command.Set, 1000, command.Target{Name: "m"}, "k", command.TTL{},
 				make([]byte, 5000), nil)
 
@@ -40,7 +40,7 @@ func TestEvictionsResumeIfTheLimitDoesNotRise(t *testing.T) {
 		}
 		want := func(when string, want command.Deferral, wantRequests int) {
 			t.Helper()
-			if got := g.limits.Deferral(); got != want || requests != wantRequests {
+			if got := g.Deferral(); got != want || requests != wantRequests {
 				t.Errorf("%s: deferral %b after %d requests, want %b after %d", when, got, requests, want, wantRequests)
 			}
 		}

@@ -7,9 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
-	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -17,83 +15,76 @@ import (
 // viewRetryInterval is the delay before snapshotView opens another view.
 const viewRetryInterval = time.Millisecond
 
-// memoryStorage is the [medium] of a replica that keeps nothing on disk.
+// memoryStorage is the storage of a replica that keeps nothing on disk.
 //
 // Its log is compacted as soon as it exceeds [memory.Budget.LogLimit], or a batch is waiting for memory. That is
 // cheap, because the snapshot that Raft takes for it is only a placeholder; see [snapshot.MemoryStore]. A follower
 // that needs a snapshot is sent a view of the live state instead.
 type memoryStorage struct {
-	storageConfig
+	replica   *Replica
 	log       *logstore.Ring
 	snapshots *snapshot.MemoryStore
-	compactor *compactor
-	space     *logSpace
 }
 
-// newMemoryStorage returns an empty storage in memory.
-func newMemoryStorage(cfg storageConfig) *storage {
-	s := &memoryStorage{storageConfig: cfg}
-	s.compactor = newCompactor(cfg, s.compact)
-	s.space = newLogSpace(cfg, s.compactor)
-	s.log = logstore.NewRing(cfg.budget().LogLimit, s.compactor.request)
-	s.snapshots = snapshot.NewMemoryStore(s.snapshotView, cfg.fsm.newSnapshotBuilder, snapshotStallTimeout,
-		cfg.life.handlePanic)
-	return &storage{
-		medium:    s,
-		log:       retainingLog{Ring: s.log, firstRetained: s.firstRetained},
-		stable:    newStableStore(cfg, raft.NewInmemStore()),
-		snapshots: s.snapshots,
-		compactor: s.compactor,
-		space:     s.space,
-	}
+// openMemoryStorage gives the replica an empty storage in memory.
+func (r *Replica) openMemoryStorage() {
+	s := &memoryStorage{replica: r}
+	s.log = logstore.NewRing(r.Budget().LogLimit, r.compactor.request)
+	s.snapshots = snapshot.NewMemoryStore(s.snapshotView, r.fsm.newSnapshotBuilder, snapshotStallTimeout,
+		r.life.handlePanic)
+	r.compactor.compact = s.compact
+	r.log = retainingLog{Ring: s.log, firstRetained: s.firstRetained}
+	r.stable = &stableStore{StableStore: raft.NewInmemStore(), replica: r}
+	r.snapshots = s.snapshots
 }
 
 // compact is one attempt of the [compactor].
 func (s *memoryStorage) compact() (again bool) {
 	done := s.shrink()
 	if done {
-		s.fsm.releaseLogReserve()
+		s.replica.fsm.releaseLogReserve()
 		return false
 	}
-	wait.Sleep(s.life.ctx, compactRetryInterval)
+	wait.Sleep(s.replica.life.ctx, compactRetryInterval)
 	return true // the log may still exceed its limit, even if nothing is appended
 }
 
 // shrink compacts the log if that is needed, and aborts a snapshot transfer that prevents it. It returns false if
 // another attempt is needed.
 func (s *memoryStorage) shrink() (done bool) {
+	r := s.replica
 	// A batch can be short of memory even with a small log, if a snapshot transfer retains too many overwritten
 	// values. That transfer must then be aborted.
-	needsMemory := s.log.Bytes() > s.budget().LogLimit || s.space.free() < s.space.neededBytes.Load()
-	needsSnapshot := s.compactor.isUrgent()
+	needsMemory := s.log.Bytes() > r.Budget().LogLimit || r.space.free() < r.space.neededBytes.Load()
+	needsSnapshot := r.compactor.isUrgent()
 	if !needsMemory && !needsSnapshot {
 		return true
 	}
 	if s.snapshots.Receiving() {
 		return false
 	}
-	if view := s.fsm.currentTransfer(); view != nil {
+	if view := r.fsm.currentTransfer(); view != nil {
 		// Compact the entries that the snapshot includes, because the next transfer may follow without a pause.
 		if first, _ := s.log.FirstIndex(); first < view.meta.Index { // never fails in memory
 			s.tryCompaction()
 		}
-		if !s.space.isExhausted() || s.fsm.currentTransfer() != view {
+		if !r.space.isExhausted() || r.fsm.currentTransfer() != view {
 			return false
 		}
-		s.fsm.logAbortedTransfer(s.fsm.logBytes())
+		r.fsm.logAbortedTransfer(r.fsm.logBytes())
 		view.Abort(errTransferTooSlow)
 	}
 	compacted := s.tryCompaction()
 	_, lagging := s.firstRetained()
-	return compacted && (!lagging || s.log.Bytes() <= s.budget().LogLimit)
+	return compacted && (!lagging || s.log.Bytes() <= r.Budget().LogLimit)
 }
 
 // tryCompaction compacts an in-memory log, and reports whether it succeeded. Failures are transient, for example
 // during a change of the configuration.
 func (s *memoryStorage) tryCompaction() bool {
-	err := s.compactor.compactNow(s.log, s.budget().LogLimit)
+	err := s.replica.compactor.compactNow(s.log, s.replica.Budget().LogLimit)
 	if err != nil {
-		s.logger.Debug("failed to compact log", "bytes", s.log.Bytes(), "error", err)
+		s.replica.logger.Debug("failed to compact log", "bytes", s.log.Bytes(), "error", err)
 	}
 	return err == nil
 }
@@ -107,12 +98,13 @@ func (s *memoryStorage) tryCompaction() bool {
 //     the log budget is free. Otherwise, a follower that is descheduled for ten milliseconds and falls one
 //     batch behind would need a full snapshot. A removed member acknowledges nothing more, so it does not count.
 func (s *memoryStorage) firstRetained() (first uint64, lagging bool) {
-	applied := s.fsm.applied().Index
-	if !s.node.IsLeader() || s.space.isExhausted() {
+	r := s.replica
+	applied := r.fsm.applied().Index
+	if !r.IsLeader() || r.space.isExhausted() {
 		return applied, false
 	}
 	first, _ = s.log.FirstIndex() // never fails in memory
-	slowest, ok := s.node.rpc.Progress.MinMatchIndex(s.node.Servers().IDs(), first)
+	slowest, ok := r.rpc.Progress.MinMatchIndex(r.Servers().IDs(), first)
 	if !ok || slowest >= applied {
 		return applied, false
 	}
@@ -128,6 +120,7 @@ func (s *memoryStorage) firstRetained() (first uint64, lagging bool) {
 // they do not commit within maxBatchDelay, because the quorum needs that follower, the view is taken
 // anyway.
 func (s *memoryStorage) snapshotView() (snapshot.View, error) {
+	r := s.replica
 	first, err := s.log.FirstIndex()
 	if err != nil {
 		return nil, fmt.Errorf("reading first log index: %w", err)
@@ -138,59 +131,34 @@ func (s *memoryStorage) snapshotView() (snapshot.View, error) {
 	// flight, so close and reopen the view until that much memory is free.
 	start := time.Now()
 	for {
-		v, err := s.fsm.view()
+		v, err := r.fsm.view()
 		if err != nil {
 			return nil, err
 		}
-		batchFits := s.space.free() >= s.space.lastBatchBytes.Load()
-		if batchFits || time.Since(start) > maxBatchDelay || s.life.ctx.Err() != nil {
+		batchFits := r.space.free() >= r.space.lastBatchBytes.Load()
+		if batchFits || time.Since(start) > maxBatchDelay || r.life.ctx.Err() != nil {
 			return v, nil
 		}
 		v.Close()
-		s.compactor.request()
-		wait.Sleep(s.life.ctx, viewRetryInterval)
+		r.compactor.request()
+		wait.Sleep(r.life.ctx, viewRetryInterval)
 	}
 }
 
 // advanceTo appends empty batches until the entry at index is applied, for at most maxBatchDelay.
 func (s *memoryStorage) advanceTo(index uint64) {
-	ctx, cancel := context.WithTimeout(s.life.ctx, maxBatchDelay)
+	r := s.replica
+	ctx, cancel := context.WithTimeout(r.life.ctx, maxBatchDelay)
 	defer cancel()
 	for ctx.Err() == nil {
-		applied := s.fsm.applied().Index
+		applied := r.fsm.applied().Index
 		if applied >= index {
 			return
 		}
-		s.trigger.RequestTimestamp()
-		s.fsm.awaitApplied(ctx, applied+1)
+		r.trigger.RequestTimestamp()
+		r.fsm.awaitApplied(ctx, applied+1)
 	}
 }
-
-func (s *memoryStorage) canAppend(bytes int64) bool {
-	if s.space.free() >= bytes {
-		return true
-	}
-	s.compactor.request()
-	return false
-}
-
-// observeOldTimestamp uses the timestamp as a lower bound of the cluster time.
-func (s *memoryStorage) observeOldTimestamp(timestamp int64) { s.fsm.clock.RaiseFloor(timestamp) }
-
-func (*memoryStorage) isDurable() bool                         { return false }
-func (*memoryStorage) logMemory(logBytes int64) int64          { return logBytes }
-func (*memoryStorage) takeSnapshot() (raft.FSMSnapshot, error) { return placeholderSnapshot{}, nil }
-
-// The remaining methods concern files, and so have nothing to do.
-
-func (*memoryStorage) beginAppend()                               {}
-func (*memoryStorage) endAppend(error)                            {}
-func (*memoryStorage) awaitApplyMemory(int)                       {}
-func (*memoryStorage) isSnapshotBehind(protocol.LogPosition) bool { return false }
-func (*memoryStorage) diskBytesForTransfers() int64               { return 0 }
-func (*memoryStorage) removeOlderSnapshot() error                 { return nil }
-func (*memoryStorage) setCluster(transport.ClusterID) error       { return nil }
-func (*memoryStorage) markSealed() error                          { return nil }
 
 // retainingLog is an in-memory log whose compaction keeps the entries that are still needed.
 type retainingLog struct {

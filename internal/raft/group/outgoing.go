@@ -14,11 +14,11 @@ func (m *stateMachine) view() (snapshot.View, error) {
 	if m.stateDropped.Load() {
 		return nil, errStateDropped
 	}
-	stateView, err := m.state.View()
+	stateView, err := m.group.State.View()
 	if err != nil {
 		return nil, err
 	}
-	m.log.Pin(m.meta.Index)
+	m.replica.log.Pin(m.meta.Index)
 	v := &outgoingSnapshot{View: stateView, fsm: m, meta: m.meta}
 	m.outgoing.Store(v)
 	m.usesLogReserve.Store(true)
@@ -63,8 +63,8 @@ func (v *outgoingSnapshot) finish() {
 func (m *stateMachine) finishTransfer() {
 	previous := m.outgoing.Swap(nil)
 	if previous != nil {
-		m.log.Unpin()
-		m.storage.compactor.request() // which releases the log reserve
+		m.replica.log.Unpin()
+		m.replica.compactor.request() // which releases the log reserve
 	}
 }
 
@@ -80,7 +80,7 @@ func (m *stateMachine) releaseLogReserve() {
 
 // logAbortedTransfer reports that a snapshot transfer was aborted, because it retained the given number of bytes.
 func (m *stateMachine) logAbortedTransfer(retained int64) {
-	m.logger.Warn("aborted snapshot transfer", "event", "snapshot_transfer_aborted",
+	m.replica.logger.Warn("aborted snapshot transfer", "event", "snapshot_transfer_aborted",
 		"bytes", retained, "error", errTransferTooSlow)
 }
 

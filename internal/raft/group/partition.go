@@ -1,21 +1,11 @@
 package group
 
 import (
-	"context"
 	"math"
-	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
-	"github.com/inelpandzic/imdgo/internal/memory"
-	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
-	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
@@ -30,16 +20,9 @@ import (
 //   - Its log shares one budget with those of the node's other partitions.
 //   - A failed replica does not have to stop the node; see [Epochs.Failure].
 type partitionRole struct {
-	origin     uint64
-	clock      *clock.Clock
-	writes     *forward.Queue
-	responder  *forward.Responder // sends results to the nodes that submitted the operations
-	mayRespond func() bool
-	seen       *seenTracker
-	replay     *replayIndex
-
-	metadataState *fsm.Machine
-	local         *localReplicas
+	group     *Group
+	cfg       PartitionConfig
+	responder *forward.Responder // sends results to the nodes that submitted the operations
 }
 
 const (
@@ -77,92 +60,31 @@ type PartitionConfig struct {
 
 // NewPartition returns a partition group without a replica, and the Epochs that start and stop its replicas.
 func NewPartition(metadata *Group, cfg PartitionConfig) (*Group, *Epochs) {
-	cfg.setDefaults()
-	shared := metadata.replicas
-	p := &partitionRole{
-		origin:        shared.origin,
-		clock:         shared.clock,
-		responder:     forward.NewResponder(),
-		mayRespond:    cfg.MayRespond,
-		seen:          new(seenTracker),
-		replay:        new(replayIndex),
-		metadataState: shared.state,
-		local:         shared.local,
+	g := &Group{
+		Clock:     metadata.Clock,
+		Origin:    metadata.Origin,
+		number:    cfg.Number,
+		metadata:  metadata,
+		otherLogs: cfg.OtherLogs,
 	}
-	state := fsm.New(p.deliver)
-	budget := new(atomic.Pointer[memory.Budget])
-	maxEntrySize := func() int64 { return budget.Load().MaxLogEntry }
-	p.writes = forward.NewQueue(forward.Config{
-		Clock:         p.clock,
+	g.init(cfg.Config, &partitionRole{group: g, cfg: cfg, responder: forward.NewResponder()})
+	g.Writes = forward.NewQueue(forward.Config{
+		Clock:         g.Clock,
 		Timeout:       cfg.Timeout,
-		MaxEntrySize:  maxEntrySize,
-		OnRemoteApply: func(index uint64) { p.markSeen(nil, index) },
-		QuorumLost:    shared.quorumLost,
-		Metrics:       cfg.Metrics,
+		MaxEntrySize:  g.role.maxEntrySize,
+		OnRemoteApply: g.MarkSeen,
+		QuorumLost:    metadata.quorumLost,
+		Metrics:       g.cfg.Metrics,
 		Fail:          cfg.Panicked,
 	})
-	f := &replicaFactory{
-		Config:          cfg.Config,
-		number:          cfg.Number,
-		role:            p,
-		origin:          p.origin,
-		state:           state,
-		clock:           p.clock,
-		writes:          p.writes,
-		sender:          forward.NewSender(p.writes, cfg.Leader, cfg.OnRejected),
-		limits:          newLimits(budget, state, p.clock, maxEntrySize, cfg.RequestMemory),
-		seen:            p.seen,
-		contact:         newLeaderContact(cfg.Contact),
-		current:         new(currentReplica),
-		local:           p.local,
-		dir:             shared.dir,
-		maxSnapshotSize: cfg.MaxSnapshotSize,
-		otherLogs:       cfg.OtherLogs,
-	}
-	p.local.addPartition(f.current)
-	return newGroup(f, ""), newEpochs(f, p.replay)
+	g.sender = forward.NewSender(g.Writes, cfg.Leader, cfg.OnRejected)
+	metadata.addPartition(g)
+	return g, &Epochs{group: g}
 }
 
-// createsLog reports false, because [Epochs.Start] has written the files.
-func (*partitionRole) createsLog(*Identity) bool { return false }
-
-// onResume does nothing; see [Epochs.HideUntilCaughtUp].
-func (*partitionRole) onResume() {}
-
-func (*partitionRole) configureRaft(c *raft.Config) {
-	c.HeartbeatTimeout = partitionRaftTimeout
-	c.ElectionTimeout = partitionRaftTimeout
-	c.LeaderLeaseTimeout = partitionRaftTimeout
-	c.CommitTimeout = partitionRaftTimeout
-}
-
-// configureTransport allows for requests that arrive slightly too early. All voters of an epoch start their replicas
-// at about the same time, and no timer would repeat the request.
-func (*partitionRole) configureTransport(c *raftrpc.Config) { c.RetryUnstarted = true }
-
-// onRun does nothing, because the metadata group watches the data directory.
-func (*partitionRole) onRun(*lifetime) {}
-
-// onStop makes a leader step down. Its proposer may be waiting for a quorum, and Raft would not give up for a minute.
-func (*partitionRole) onStop(node *raftNode) {
-	if !node.IsLeader() {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
-	defer cancel()
-	_ = node.StepDown(ctx) // if it fails, the wait for the proposer is still bounded
-}
-
-// onLeading lets the state serve reads, because a leader's state includes every acknowledged write.
-func (p *partitionRole) onLeading() { p.replay.Store(0) }
-
-// announce appends an entry, in place of a heartbeat.
-func (*partitionRole) announce(l *Leadership) { l.triggerReplication() }
-
-func (p *partitionRole) isMember(_ *raftNode, sender transport.NodeID) bool {
-	metadata := p.local.metadata.get()
-	return metadata != nil && metadata.Servers().Contains(sender)
-}
+func (p *partitionRole) lastContact() time.Time { return p.cfg.Contact() }
+func (p *partitionRole) maxEntrySize() int64    { return p.group.budget.Load().MaxLogEntry }
+func (p *partitionRole) maxSnapshotSize() int64 { return p.cfg.MaxSnapshotSize() }
 
 func (p *partitionRole) receive(req *rpc.Incoming, submit forward.Submit) {
 	p.responder.Receive(req, submit)
@@ -172,41 +94,39 @@ func (p *partitionRole) receive(req *rpc.Incoming, submit forward.Submit) {
 // because those may not hold a replica. If [PartitionConfig.MayRespond] returns false, the submitters are told that the
 // results are unavailable instead.
 func (p *partitionRole) deliver(origin, firstSeq uint64, results []command.Result, timestamp int64) {
-	_, index := p.seen.load()
-	mayRespond := p.mayRespond()
+	_, index := p.group.Seen()
+	mayRespond := p.cfg.MayRespond()
 	switch {
-	case origin != p.origin && mayRespond:
+	case origin != p.group.Origin && mayRespond:
 		p.responder.Applied(origin, firstSeq, results, timestamp, index)
-	case origin != p.origin:
+	case origin != p.group.Origin:
 		p.responder.Lost(origin, firstSeq)
 	case mayRespond:
-		p.writes.Applied(firstSeq, results, timestamp)
+		p.group.Writes.Applied(firstSeq, results, timestamp)
 	default:
-		p.writes.Withheld(firstSeq)
+		p.group.Writes.Withheld(firstSeq)
 	}
 }
 
-// markSeen records no cluster ID, because the log indexes keep growing from one [Epoch] to the next.
-func (p *partitionRole) markSeen(_ *Identity, index uint64) { p.seen.advance(0, index) }
-
-// Only the metadata group sets the clock.
-
-func (*partitionRole) setClock(*timekeeper, int64, protocol.LogPosition) {}
-func (*partitionRole) restoreClock(*timekeeper, int64)                   {}
-func (*partitionRole) resetClock()                                       {}
-
-// logSnapshot does nothing, because snapshots are how partitions move.
-func (*partitionRole) logSnapshot(uint64) {}
-
 // NextTimestamp implements [proposer.Role]. It does not advance the clock.
-func (p *partitionRole) NextTimestamp(applied int64) int64 { return max(applied, p.clock.Now(), 1) }
+func (p *partitionRole) NextTimestamp(applied int64) int64 {
+	return max(applied, p.group.Clock.Now(), 1)
+}
 
 // TimestampDue implements [proposer.Role]. The followers learn the time from the metadata group.
 func (*partitionRole) TimestampDue(int64) int64 { return math.MaxInt64 }
 
 // ExpiryGroups implements [proposer.Role]. The cache entries of a node's partitions usually expire at the same time,
 // so they share one rate limit.
-func (p *partitionRole) ExpiryGroups() int { return max(p.local.countPartitions(), 1) }
+func (p *partitionRole) ExpiryGroups() int {
+	running := 0
+	for _, g := range p.group.metadata.partitionGroups() {
+		if g.Replica() != nil {
+			running++
+		}
+	}
+	return max(running, 1)
+}
 
 // AwaitsCommit implements [proposer.Role]. The leader sends the results.
 func (*partitionRole) AwaitsCommit(uint64) bool { return false }
@@ -219,11 +139,11 @@ func (*partitionRole) CommitNoticeDelay() time.Duration { return partitionCommit
 // leader upgrades the partition and crashes. The next leader may not have applied the upgrade in the
 // metadata group yet, and must not undo it.
 func (p *partitionRole) nextProtocolVersion(current, _ uint8, changedAt int64) uint8 {
-	version := p.metadataState.ProtocolVersion()
+	version := p.group.metadata.State.ProtocolVersion()
 	if version >= current {
 		return version
 	}
-	latest, metadataTime := p.metadataState.ProtocolVersionAndClock()
+	latest, metadataTime := p.group.metadata.State.ProtocolVersionAndClock()
 	if latest != version || metadataTime <= changedAt {
 		return current
 	}

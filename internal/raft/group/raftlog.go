@@ -15,14 +15,12 @@ import (
 // afterwards.
 type raftLogStore struct {
 	logStore
-	node                *raftNode
-	fsm                 *stateMachine
-	shouldWithholdEntry func(*raft.Log) bool // if true, GetLog reports the entry as missing
+	replica *Replica
 }
 
 // IsMonotonic implements raft.MonotonicLogStore.
 func (l raftLogStore) IsMonotonic() bool {
-	defer panics.Catch(l.fsm.onPanic)
+	defer panics.Catch(l.replica.life.handlePanic)
 	return l.logStore.IsMonotonic()
 }
 
@@ -33,15 +31,15 @@ func (l raftLogStore) IsMonotonic() bool {
 // The replica also fails, so that its frozen state is not mistaken for a lost one; see [IsIncomplete].
 func (l raftLogStore) GetLog(index uint64, log *raft.Log) error {
 	defer panics.Catch(func(err error) {
-		l.fsm.onPanic(err)
-		l.fsm.life.fail(err)
-		l.fsm.freeze()
-		*log = l.node.rpc.CloseForPlaceholder(index)
+		l.replica.life.handlePanic(err)
+		l.replica.life.fail(err)
+		l.replica.fsm.freeze()
+		*log = l.replica.rpc.CloseForPlaceholder(index)
 	})
 	if err := l.logStore.GetLog(index, log); err != nil {
 		return err
 	}
-	if l.shouldWithholdEntry(log) {
+	if l.replica.Versions.shouldWithholdEntry(log) {
 		return raft.ErrLogNotFound
 	}
 	return nil
@@ -52,29 +50,35 @@ func (l raftLogStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft
 
 // StoreLogs implements raft.LogStore.
 func (l raftLogStore) StoreLogs(logs []*raft.Log) (err error) {
-	defer panics.CatchError(l.fsm.onPanic, &err)
-	if l.fsm.stateDropped.Load() {
+	defer panics.CatchError(l.replica.life.handlePanic, &err)
+	if l.replica.fsm.stateDropped.Load() {
 		return errStateDropped
 	}
 	for _, entry := range logs {
 		if entry.Type != raft.LogCommand {
 			continue
 		}
-		if err := l.fsm.dir.RaiseProtocolVersion(command.ProtocolVersionOf(entry.Data)); err != nil {
+		if err := l.replica.group.raiseProtocolVersion(command.ProtocolVersionOf(entry.Data)); err != nil {
 			return err
 		}
 	}
-	l.fsm.storage.beginAppend()
-	defer func() { l.fsm.storage.endAppend(err) }()
+	if l.replica.IsDurable() {
+		g := l.replica.group
+		g.Disk.Start()
+		defer func() {
+			g.cfg.Metrics.Syncs.Add(g.Disk.Stop(), 1)
+			g.cfg.Metrics.Disk.Set(err)
+		}()
+	}
 	err = l.logStore.StoreLogs(logs)
-	failpoint.At("entries stored", l.fsm.clock.Source)
+	failpoint.At("entries stored", l.replica.Clock().Source)
 	return err
 }
 
 // DeleteRange implements raft.LogStore.
 func (l raftLogStore) DeleteRange(lowest, highest uint64) (err error) {
-	defer panics.CatchError(l.fsm.onPanic, &err)
-	if l.fsm.stateDropped.Load() {
+	defer panics.CatchError(l.replica.life.handlePanic, &err)
+	if l.replica.fsm.stateDropped.Load() {
 		return errStateDropped
 	}
 	return l.logStore.DeleteRange(lowest, highest)

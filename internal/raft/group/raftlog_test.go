@@ -30,7 +30,7 @@ func (l *testLeader) stopAfterPanic() {
 	}
 	start := time.Now()
 	shutDown := false
-	l.current.take().stop(func() { shutDown = true }, false)
+	l.group.takeReplica().stop(func() { shutDown = true }, false)
 	if !shutDown {
 		l.t.Error("Raft did not shut down")
 	}
@@ -58,10 +58,10 @@ func TestReplicaIsNotIncompleteAfterItsLogPanics(t *testing.T) {
 		l.Leadership.triggerReplication()
 		time.Sleep(time.Second)
 		l.stopAfterPanic()
-		if report, err := l.remains().report(); err == nil {
+		if report, err := l.report(); err == nil {
 			t.Errorf("report = %+v, want an error", report)
 		}
-		if err := l.remains().applyThrough(l.LastPosition()); err == nil || IsIncomplete(err) {
+		if err := l.applyThrough(l.LastPosition()); err == nil || IsIncomplete(err) {
 			t.Errorf("applyThrough = %v, want the panic", err)
 		}
 	})
@@ -97,7 +97,7 @@ func TestFollowerChangesNothingAfterItsLogPanics(t *testing.T) {
 					t.Error("the follower responded after the panic")
 				}
 				synctest.Wait()
-				if last, _ := l.storage.log.LastIndex(); last != p.Last+2 || l.HasState() {
+				if last, _ := l.Replica.log.LastIndex(); last != p.Last+2 || l.HasState() {
 					t.Errorf("the log ends at %d, HasState = %t; want %d, false", last, l.HasState(), p.Last+2)
 				}
 				l.stopAfterPanic()

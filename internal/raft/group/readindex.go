@@ -37,16 +37,16 @@ func (r *Replica) ReadIndex(ctx context.Context) (ReadIndex, error) {
 		return ReadIndex{}, errNotConfirmed
 	}
 	committed := r.raft.CommitIndex()
-	p := ReadIndex{Time: r.fsm.clock.Now()}
+	p := ReadIndex{Time: r.Clock().Now()}
 	if p.Time == 0 {
 		return ReadIndex{}, errNotConfirmed // the cluster time is unknown
 	}
 	var entry raft.Log
-	if err := r.storage.log.GetLog(committed, &entry); err != nil || entry.Term != term {
+	if err := r.log.GetLog(committed, &entry); err != nil || entry.Term != term {
 		return ReadIndex{}, errors.Join(errNotConfirmed, err)
 	}
-	p.Index = lastCommand(r.storage.log, entry, r.fsm.lastApplied.Load)
-	failpoint.At("read index taken", r.fsm.clock.Source)
+	p.Index = lastCommand(r.log, entry, r.fsm.lastApplied.Load)
+	failpoint.At("read index taken", r.Clock().Source)
 	if !r.confirmTerm(ctx, term) {
 		return ReadIndex{}, errNotConfirmed
 	}

@@ -20,9 +20,10 @@ type Record struct {
 	ttl    command.TTL
 }
 
-func newRecord(state *fsm.Machine, writes *forward.Queue, name string, ttl command.TTL) *Record {
+// Record returns the named record. The name must satisfy [command.IsInternal].
+func (g *Group) Record(name string, ttl command.TTL) *Record {
 	target := command.Target{Type: command.NewMapType(uint64(value.String)), Name: name, Declared: true}
-	return &Record{writes: writes, table: state.Table(name), target: target, ttl: ttl}
+	return &Record{writes: g.Writes, table: g.State.Table(name), target: target, ttl: ttl}
 }
 
 // Watch returns a channel that is signaled when the value may have changed.

@@ -25,7 +25,7 @@ func (g *Group) StopAndKeepState() (last protocol.LogPosition, err error) {
 	finished := make(chan result, 1)
 	r.stop(func() {
 		last := r.LastPosition()
-		finished <- result{last, errors.Join(r.remains().applyUpTo(last.Index), r.storage.removeOlderSnapshot())}
+		finished <- result{last, errors.Join(r.applyUpTo(last.Index), r.removeOlderSnapshot())}
 	}, false)
 	select {
 	case f := <-finished:
@@ -40,11 +40,5 @@ func (g *Group) StopAndKeepState() (last protocol.LogPosition, err error) {
 // configuration.
 func (g *Group) StartRecovered(id *Identity, pool *rpc.Pool, last protocol.LogPosition,
 	members Servers) (*Replica, error) {
-	return g.replicas.startFromState(id, pool, Epoch{LogPosition: last, Voters: members}, true)
-}
-
-// WriteSnapshot writes the group's state to an empty directory, as the initial snapshot of a cluster with the
-// given members. last is the last position in the old log.
-func (g *Group) WriteSnapshot(dir string, id *Identity, last protocol.LogPosition, members Servers) error {
-	return g.replicas.writeState(dir, id, last, members)
+	return g.startFromState(id, pool, Epoch{LogPosition: last, Voters: members}, true)
 }

@@ -68,11 +68,11 @@ func TestOwnWriteInSnapshotIsReadable(t *testing.T) {
 			Source: frozenSource{},
 		})
 		g.Clock.RaiseFloor(timestamp - 1) // from an earlier snapshot
-		r, err := g.replicas.open(new(Identity), "")
+		r, err := g.openReplica(new(Identity), "")
 		if err != nil {
 			t.Fatal(err)
 		}
-		g.current.set(r)
+		g.replica.Store(r)
 		leader := recordingLeader{batches: make(chan command.Batch, 1)}
 		sender := forward.NewSender(g.Writes, func() (forward.Leader, bool) {
 			return forward.Leader{Origin: leader}, true

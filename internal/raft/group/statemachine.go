@@ -9,17 +9,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
-	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
-	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -27,10 +23,9 @@ import (
 // stateMachine adapts the group's state to Raft for one replica. It implements raft.FSM and
 // raft.ConfigurationStore.
 type stateMachine struct {
-	fsmConfig
-	storage     *storage // see attach
-	log         logStore // the log in storage
-	applyFailed bool     // an entry could not be applied; used only by Raft's FSM goroutine
+	replica     *Replica
+	group       *Group
+	applyFailed bool // an entry could not be applied; used only by Raft's FSM goroutine
 
 	mu   sync.Mutex // guards the fields below; held during Apply, so that no view sees a partly applied entry
 	meta stateMeta  // log position and configuration of the current state
@@ -47,45 +42,8 @@ type stateMachine struct {
 	stateDropped   atomic.Bool       // the state was discarded to fit a snapshot, or frozen; written with mu held
 	snapshotTooOld bool              // the last snapshot that a leader offered was older than the local log
 
-	time        timekeeper
-	version     versionState  // protocol version changes
 	advanced    wait.Signal   // broadcast after lastApplied has changed
 	lastApplied atomic.Uint64 // index of the last fully applied command
-}
-
-// fsmConfig configures a stateMachine.
-type fsmConfig struct {
-	state           *fsm.Machine
-	clock           *clock.Clock
-	role            role
-	id              *Identity
-	dir             directory
-	life            *lifetime
-	onPanic         func(error)   // called with a recovered panic
-	term            func() uint64 // returns Raft's current term
-	onRestored      func()        // called after the current replica has installed a snapshot
-	onReconfigured  func()        // called when a configuration is committed
-	budget          func() memory.Budget
-	maxSnapshotSize func() int64 // returns the size in bytes of the largest acceptable snapshot
-	metrics         *metrics.Node
-	logger          hclog.Logger
-}
-
-func newStateMachine(cfg fsmConfig) *stateMachine {
-	m := &stateMachine{
-		fsmConfig: cfg,
-		time:      timekeeper{clock: cfg.clock, state: cfg.state, term: cfg.term, logger: cfg.logger},
-	}
-	m.version.since.Store(cfg.state.Clock())
-	return m
-}
-
-// attach gives the state machine its storage. That cannot be part of fsmConfig, because opening the storage loads a
-// snapshot through the state machine.
-func (m *stateMachine) attach(s *storage) {
-	m.storage = s
-	m.log = s.log
-	m.time.medium = s.medium
 }
 
 // stateMeta holds the position of the last log entry that a state includes, and the Raft configuration at
@@ -106,11 +64,11 @@ func (m *stateMachine) lastPosition() protocol.LogPosition {
 
 func (m *stateMachine) lastPositionLocked() protocol.LogPosition {
 	var entry raft.Log
-	index, err := m.log.LastIndex()
+	index, err := m.replica.log.LastIndex()
 	if err != nil || index == 0 || index < m.meta.Index {
 		return m.meta.LogPosition
 	}
-	if m.log.GetLog(index, &entry) != nil {
+	if m.replica.log.GetLog(index, &entry) != nil {
 		return protocol.LogPosition{Term: math.MaxUint64} // unreadable: treat all snapshots as older
 	}
 	return protocol.LogPosition{Index: entry.Index, Term: entry.Term}
@@ -140,7 +98,7 @@ func (m *stateMachine) awaitApplied(ctx context.Context, index uint64) bool {
 		case <-advanced:
 		case <-ctx.Done():
 			return false
-		case <-m.life.ctx.Done():
+		case <-m.replica.life.ctx.Done():
 			return false
 		}
 	}
@@ -150,68 +108,81 @@ func (m *stateMachine) awaitApplied(ctx context.Context, index uint64) bool {
 // continueAt makes a new in-memory replica continue from the current state, as if it had installed a snapshot with the
 // given position and voters.
 func (m *stateMachine) continueAt(at protocol.LogPosition, voters raft.Configuration) error {
-	sink, err := m.storage.snapshots.Create(1, at.Index, at.Term, voters, at.Index, nil)
+	sink, err := m.replica.snapshots.Create(1, at.Index, at.Term, voters, at.Index, nil)
 	if err != nil {
 		return err
 	}
 	m.meta = stateMeta{LogPosition: at, configuration: voters, configurationIndex: at.Index}
-	m.lastApplied.Store(m.state.Account().Index)
-	return errors.Join(snapshot.Persist(sink, nil), m.storage.stable.SetUint64([]byte(logstore.TermKey), at.Term))
+	m.lastApplied.Store(m.group.State.Account().Index)
+	return errors.Join(snapshot.Persist(sink, nil), m.replica.stable.SetUint64([]byte(logstore.TermKey), at.Term))
 }
 
 // Apply implements raft.FSM. It cannot return an error to Raft, so after the first failure it fails the
 // replica and ignores all later entries.
 func (m *stateMachine) Apply(log *raft.Log) any {
-	defer panics.Catch(m.onPanic)
+	defer panics.Catch(m.replica.life.handlePanic)
 	if m.applyFailed {
 		return nil
 	}
-	m.storage.awaitApplyMemory(len(log.Data))
+	if m.replica.IsDurable() {
+		m.replica.disk.awaitApplyMemory(len(log.Data))
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stateDropped.Load() {
 		return nil // the state was discarded for a snapshot that includes this entry; see dropStateIfNeeded
 	}
-	m.role.markSeen(m.id, log.Index)
+	m.markSeen(log.Index)
 	m.applyFailed = true // cleared below, unless Apply panics or fails
 	start := time.Now()
-	version := m.state.ProtocolVersion()
-	err := m.state.Apply(log.Index, log.Data)
-	m.metrics.Applies.Add(time.Since(start), 1)
+	version := m.group.State.ProtocolVersion()
+	err := m.group.State.Apply(log.Index, log.Data)
+	m.group.cfg.Metrics.Applies.Add(time.Since(start), 1)
 	if err != nil {
-		m.life.fail(err)
+		m.replica.life.fail(err)
 		return nil
 	}
 	m.applyFailed = false
-	if m.state.ProtocolVersion() != version {
-		m.onProtocolVersionChange(log.Index, version)
+	if m.group.State.ProtocolVersion() != version {
+		m.replica.Versions.onChange(log.Index, version)
 	}
-	failpoint.At("entry applied", m.clock.Source)
+	failpoint.At("entry applied", m.group.Clock.Source)
 	m.meta.Index = log.Index
 	m.meta.Term = log.Term
 	m.snapshotTooOld = false
 	m.lastApplied.Store(log.Index)
-	m.role.setClock(&m.time, m.state.Clock(), m.meta.LogPosition)
-	m.dropStateIfNeeded(0) // after setClock, which needs the timestamp that is stored in the state
+	if m.group.isMetadata() {
+		m.replica.time.observe(m.group.State.Clock(), log.Index, log.Term)
+	}
+	m.dropStateIfNeeded(0) // after observe, which needs the timestamp that is stored in the state
 	m.keepWithinBudget()
 	m.advanced.Broadcast()
 	return nil
+}
+
+// markSeen is called before readers can see the effects of the log entry at index; see [Group.Seen].
+func (m *stateMachine) markSeen(index uint64) {
+	var cluster transport.ClusterID // none for a partition, whose indexes keep growing from one [Epoch] to the next
+	if m.group.isMetadata() {
+		cluster = m.replica.Cluster()
+	}
+	m.group.advanceSeen(cluster, index)
 }
 
 // StoreConfiguration implements raft.ConfigurationStore. It advances the state's log position to the
 // configuration entry. Raft treats that entry as applied and may compact the log up to it, so snapshots
 // must include it. Raft does not pass the entry's term, so StoreConfiguration reads it from the log.
 func (m *stateMachine) StoreConfiguration(index uint64, configuration raft.Configuration) {
-	defer panics.Catch(m.onPanic)
+	defer panics.Catch(m.replica.life.handlePanic)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stateDropped.Load() {
 		return // the incoming snapshot includes the configuration
 	}
 	var entry raft.Log
-	if err := m.log.GetLog(index, &entry); err != nil {
+	if err := m.replica.log.GetLog(index, &entry); err != nil {
 		m.applyFailed = true
-		m.life.fail(fmt.Errorf("reading configuration entry %d: %w", index, err))
+		m.replica.life.fail(fmt.Errorf("reading configuration entry %d: %w", index, err))
 		return
 	}
 	m.meta = stateMeta{
@@ -219,41 +190,19 @@ func (m *stateMachine) StoreConfiguration(index uint64, configuration raft.Confi
 		configuration:      configuration.Clone(),
 		configurationIndex: index,
 	}
-	m.onReconfigured()
+	m.replica.trigger.NotifyCommit()
 }
 
 // Snapshot implements raft.FSM.
 func (m *stateMachine) Snapshot() (taken raft.FSMSnapshot, err error) {
-	defer panics.CatchError(m.onPanic, &err)
+	defer panics.CatchError(m.replica.life.handlePanic, &err)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stateDropped.Load() {
 		return nil, errStateDropped
 	}
-	return m.storage.takeSnapshot()
-}
-
-// versionState records the protocol version changes that a state machine has applied.
-type versionState struct {
-	since          atomic.Int64  // cluster time of the last version change, or a later time if that is unknown
-	downgradeIndex atomic.Uint64 // index of the last log entry that downgraded the version; 0 if none
-}
-
-// onProtocolVersionChange is called after the entry at index changed the state's protocol version.
-func (m *stateMachine) onProtocolVersionChange(index uint64, oldVersion uint8) {
-	m.version.since.Store(m.state.Clock())
-	if m.state.ProtocolVersion() < oldVersion {
-		m.version.downgradeIndex.Store(index)
-		if m.life.ctx.Err() == nil { // a stopped replica may have no Raft instance
-			m.storage.compactor.request()
-		}
+	if !m.replica.IsDurable() {
+		return placeholderSnapshot{}, nil
 	}
-}
-
-// snapshotPredatesDowngrade reports whether the protocol version was downgraded after the newest snapshot
-// was taken. A node that runs an older release could not read that snapshot, so a new one is needed. That
-// applies to followers too, because any of them may become the leader.
-func (m *stateMachine) snapshotPredatesDowngrade() bool {
-	index := m.version.downgradeIndex.Load()
-	return index > 0 && m.storage.snapshots.Newest().Index < index
+	return m.replica.disk.takeSnapshot()
 }

@@ -4,20 +4,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
-	"github.com/inelpandzic/imdgo/fsm"
-	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
 
 // A timekeeper sets the cluster clock from the timestamps that a replica of the metadata group applies.
 type timekeeper struct {
-	clock  *clock.Clock
-	state  *fsm.Machine
-	medium medium
-	term   func() uint64 // returns Raft's current term
-	logger hclog.Logger
+	replica *Replica
 
 	leaderCommit atomic.Pointer[commitSample] // nil until a leader has reported its commit index
 	caughtUp     atomic.Bool                  // applied timestamps are current enough to set the clock; see isRecent
@@ -26,9 +18,9 @@ type timekeeper struct {
 // observeSnapshot raises the lower bound of the clock to the timestamp of an installed snapshot.
 func (k *timekeeper) observeSnapshot(timestamp int64) {
 	if k.caughtUp.Load() {
-		k.clock.RaiseFloor(timestamp)
+		k.replica.Clock().RaiseFloor(timestamp)
 	} else {
-		k.medium.observeOldTimestamp(timestamp)
+		k.observeOldTimestamp(timestamp)
 	}
 }
 
@@ -37,16 +29,25 @@ func (k *timekeeper) observeSnapshot(timestamp int64) {
 // While this node catches up, it applies log entries that may be arbitrarily old; see isRecent. Treating
 // their timestamps as the current time would make expired cache entries visible.
 func (k *timekeeper) observe(timestamp int64, index, term uint64) {
+	r := k.replica
 	if !k.isRecent(index, term) {
-		k.medium.observeOldTimestamp(timestamp)
+		k.observeOldTimestamp(timestamp)
 		return
 	}
-	k.state.Visibility.FinishReplay() // first, because a node that knows the time counts as readable
-	if term == k.term() {
+	r.State().Visibility.FinishReplay() // first, because a node that knows the time counts as readable
+	if term == r.currentTerm() {
 		k.warnIfAhead(timestamp)
-		k.clock.Observe(timestamp)
+		r.Clock().Observe(timestamp)
 	} else {
-		k.clock.ObservePreviousTerm(timestamp)
+		r.Clock().ObservePreviousTerm(timestamp)
+	}
+}
+
+// observeOldTimestamp uses a timestamp that may be arbitrarily old as a lower bound of the cluster time. A replica on
+// disk ignores it, because the node may have been down for a long time since it was logged.
+func (k *timekeeper) observeOldTimestamp(timestamp int64) {
+	if !k.replica.IsDurable() {
+		k.replica.Clock().RaiseFloor(timestamp)
 	}
 }
 
@@ -57,8 +58,8 @@ const maxClockSkew = time.Minute
 // warnIfAhead logs a warning if the leader's timestamp is far ahead of the local clock. All nodes must
 // follow the leader's timestamps, even if its clock is wrong.
 func (k *timekeeper) warnIfAhead(timestamp int64) {
-	if ahead := time.Duration(timestamp - k.clock.Now()); k.clock.Known() && ahead > maxClockSkew {
-		k.logger.Warn("leader's clock is ahead of the local clock; entries will expire early",
+	if ahead := time.Duration(timestamp - k.replica.Clock().Now()); k.replica.Clock().Known() && ahead > maxClockSkew {
+		k.replica.logger.Warn("leader's clock is ahead of the local clock; entries will expire early",
 			"event", "leader_clock_ahead", "offset", ahead)
 	}
 }
@@ -74,7 +75,7 @@ func (k *timekeeper) isRecent(index, term uint64) bool {
 	if sample == nil || k.isStale(sample) {
 		return false
 	}
-	if term != sample.Term || term != k.term() || index <= sample.Index {
+	if term != sample.Term || term != k.replica.currentTerm() || index <= sample.Index {
 		return false
 	}
 	k.caughtUp.Store(true)
@@ -93,7 +94,7 @@ type commitSample struct {
 const maxSampleAge = 10 * time.Second
 
 func (k *timekeeper) isStale(sample *commitSample) bool {
-	return k.clock.Source.Elapsed()-sample.receivedAt > maxSampleAge
+	return k.replica.Clock().Source.Elapsed()-sample.receivedAt > maxSampleAge
 }
 
 // recordLeaderCommit records a leader's commit index. The clock can be set only once this node has applied an
@@ -101,6 +102,7 @@ func (k *timekeeper) isStale(sample *commitSample) bool {
 // the first sample of a term is kept until it is stale.
 func (k *timekeeper) recordLeaderCommit(term, index uint64) {
 	if sample := k.leaderCommit.Load(); sample == nil || sample.Term != term || k.isStale(sample) {
-		k.leaderCommit.Store(&commitSample{protocol.LogPosition{Term: term, Index: index}, k.clock.Source.Elapsed()})
+		now := k.replica.Clock().Source.Elapsed()
+		k.leaderCommit.Store(&commitSample{protocol.LogPosition{Term: term, Index: index}, now})
 	}
 }

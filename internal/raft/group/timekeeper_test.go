@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/clock"
+	"github.com/inelpandzic/imdgo/internal/memory"
 )
 
 // manualSource is a clock source that the test advances.
@@ -17,7 +17,9 @@ func (s *manualSource) Elapsed() time.Duration { return s.elapsed }
 // the leader reported to this node, or if it follows a recent entry.
 func TestIsRecent(t *testing.T) {
 	source := new(manualSource)
-	k := &timekeeper{term: func() uint64 { return 5 }, clock: clock.New(source, clock.Hooks{})}
+	r := newIdleReplica(t, memory.Budget{}, source)
+	r.term.Store(5)
+	k := r.time
 	if k.isRecent(100, 5) {
 		t.Error("isRecent = true before any leader has responded")
 	}

@@ -47,20 +47,22 @@ func totalLimit(limit int64, budget memory.Budget) int64 {
 // local budget, or the limit stored in the snapshot if that is larger, up to the maximum snapshot size. The
 // caller must hold m.mu.
 func (m *stateMachine) usageLocked() Usage {
-	u := newUsage(m.state.Account(), m.budget())
-	u.Log = m.log.Bytes()
-	u.Accounted += m.storage.logMemory(u.Log)
+	u := newUsage(m.group.State.Account(), m.group.Budget())
+	u.Log = m.replica.log.Bytes()
+	if !m.replica.IsDurable() {
+		u.Accounted += u.Log
+	}
 	if m.usesLogReserve.Load() {
-		u.Reserve = m.budget().LogReserve
+		u.Reserve = m.group.Budget().LogReserve
 	}
 	if m.incoming == nil {
 		u.Extend(u.Reserve)
 		return u
 	}
 	u.Accounted += m.incoming.account.Used
-	u.Budget = max(u.Budget, totalLimit(m.budget().Entries, m.budget()))
+	u.Budget = max(u.Budget, totalLimit(m.group.Budget().Entries, m.group.Budget()))
 	if limit := m.incoming.account.Limit; limit != math.MaxInt64 {
-		u.Budget = max(u.Budget, totalLimit(min(limit, m.incoming.limit), m.budget()))
+		u.Budget = max(u.Budget, totalLimit(min(limit, m.incoming.limit), m.group.Budget()))
 	}
 	u.Extend(u.Reserve)
 	return u
@@ -77,15 +79,15 @@ func (m *stateMachine) usage() Usage {
 // aborts the snapshot being written or sent. The caller must hold m.mu, so that no other goroutine observes
 // usage above the budget.
 func (m *stateMachine) keepWithinBudget() {
-	for m.state.Balancer.Retains() {
+	for m.group.State.Balancer.Retains() {
 		u := m.usageLocked()
 		if u.Accounted <= u.Budget {
 			return
 		}
-		if m.state.ChangeLogs.Drop() {
+		if m.group.State.ChangeLogs.Drop() {
 			continue
 		}
-		abortedSnapshot := m.state.Views.Abort(errSnapshotOverBudget)
+		abortedSnapshot := m.group.State.Views.Abort(errSnapshotOverBudget)
 		if abortedSnapshot && m.currentTransfer() != nil {
 			m.logAbortedTransfer(u.Log + u.Retained)
 			m.finishTransfer()
@@ -96,5 +98,8 @@ func (m *stateMachine) keepWithinBudget() {
 // logBytes returns the memory used by an in-memory log and by the overwritten values that a snapshot
 // transfer retains. It takes no lock that Apply holds.
 func (m *stateMachine) logBytes() int64 {
-	return m.retainedBytes() + m.storage.logMemory(m.log.Bytes())
+	if m.replica.IsDurable() {
+		return m.retainedBytes()
+	}
+	return m.retainedBytes() + m.replica.log.Bytes()
 }

@@ -8,16 +8,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/memory"
-	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/store"
-	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -32,28 +28,11 @@ type fullMachine struct {
 
 func newFullMachine(t *testing.T) *fullMachine {
 	const entries, logShare = 2 << 20, 256 << 10
-	m := &fullMachine{
-		T:       t,
-		nextSeq: 1,
-		stateMachine: newStateMachine(fsmConfig{
-			id:              new(Identity),
-			role:            &metadataRole{seen: new(seenTracker), logger: hclog.NewNullLogger()},
-			dir:             noDirectory{},
-			metrics:         new(metrics.Node),
-			state:           fsm.New(nil),
-			clock:           clock.New(clock.Default(), clock.Hooks{}),
-			life:            newLifetime(func(err error) { t.Error(err) }, nil),
-			term:            func() uint64 { return 1 },
-			budget:          func() memory.Budget { return memory.Budget{Entries: entries, Log: logShare} },
-			maxSnapshotSize: func() int64 { return 1 << 40 },
-			logger:          hclog.NewNullLogger(),
-		}),
-	}
-	m.attach(&storage{
-		medium: &diskStorage{storageConfig: storageConfigOf(m.stateMachine)},
-		log:    logstore.NewRing(1<<30, func() {}),
-	})
-	for m.state.Account().Used < entries-2*store.Cost(4, 1000) {
+	r := newIdleReplica(t, memory.Budget{Entries: entries, Log: logShare}, clock.Default())
+	r.term.Store(1)
+	r.disk = &diskStorage{replica: r}
+	m := &fullMachine{T: t, stateMachine: r.fsm, nextSeq: 1}
+	for m.group.State.Account().Used < entries-2*store.Cost(4, 1000) {
 		m.apply(m.set(m.keys))
 		m.keys++
 	}
@@ -74,11 +53,11 @@ func (m *fullMachine) set(keys ...int) command.Batch {
 
 // apply applies an entry with one batch, and checks the memory usage against the budget.
 func (m *fullMachine) apply(p command.Batch) {
-	index := m.state.Index() + 1
+	index := m.group.State.Index() + 1
 	p.First = m.nextSeq
 	m.nextSeq += uint64(p.Count)
 	p.FirstPending, p.Origin, p.Base = p.First, 1, 1
-	d := command.Decisions{Limit: command.Budget{Member: "n", Bytes: m.budget().Entries}}
+	d := command.Decisions{Limit: command.Budget{Member: "n", Bytes: m.group.Budget().Entries}}
 	m.Apply(&raft.Log{
 		Index: index,
 		Term:  1,
@@ -117,7 +96,7 @@ func TestSnapshotRetainsValuesWithinBudget(t *testing.T) {
 					t.Fatal(err)
 				}
 				defer s.Release()
-				done, start, before := make(chan error, 1), time.Now(), m.state.Index()
+				done, start, before := make(chan error, 1), time.Now(), m.group.State.Index()
 				go func() {
 					_, err := s.(*diskSnapshot).view.WriteTo(writerFunc(func(p []byte) (int, error) {
 						time.Sleep(time.Duration(len(p)) * time.Second / time.Duration(test.rate))
@@ -139,10 +118,10 @@ func TestSnapshotRetainsValuesWithinBudget(t *testing.T) {
 				}
 				if m.overBudgetCount > 0 {
 					t.Errorf("the accounted memory exceeded the budget after %d of %d entries", m.overBudgetCount,
-						m.state.Index()-before)
+						m.group.State.Index()-before)
 				}
 				t.Logf("the snapshot took %v, and %d entries were applied during it", time.Since(start),
-					m.state.Index()-before)
+					m.group.State.Index()-before)
 			})
 		})
 	}

@@ -6,17 +6,15 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/raft/proposer"
 )
 
 // Versions decides in which protocol version a leader writes its log; see docs/design/protocol-versions.md.
 type Versions struct {
-	node    *raftNode
-	fsm     *stateMachine
-	role    role
-	trigger *proposer.Trigger
+	replica *Replica
 
-	proposed atomic.Uint32 // version proposed in the metadata group; 0 if there is no proposal
+	proposed       atomic.Uint32 // version proposed in the metadata group; 0 if there is no proposal
+	changedAt      atomic.Int64  // cluster time of the last version change, or a later time if that is unknown
+	downgradeIndex atomic.Uint64 // index of the last log entry that downgraded the version; 0 if none
 }
 
 // Propose makes the metadata leader write its next log entries in the given protocol version.
@@ -28,8 +26,8 @@ func (v *Versions) Propose(version uint8) {
 // Next returns the protocol version of the next log entry, and whether it differs from the current version of the
 // state.
 func (v *Versions) Next() (version uint8, changes bool) {
-	current := v.fsm.state.ProtocolVersion()
-	version = v.role.nextProtocolVersion(current, uint8(v.proposed.Load()), v.fsm.version.since.Load())
+	current := v.replica.State().ProtocolVersion()
+	version = v.replica.group.role.nextProtocolVersion(current, uint8(v.proposed.Load()), v.changedAt.Load())
 	if version == 0 {
 		return current, false
 	}
@@ -38,8 +36,8 @@ func (v *Versions) Next() (version uint8, changes bool) {
 
 // wakeForChange wakes an idle leader if its next entry would change the protocol version.
 func (v *Versions) wakeForChange() {
-	if _, changes := v.Next(); changes && v.node.IsLeader() {
-		v.trigger.RequestTimestamp()
+	if _, changes := v.Next(); changes && v.replica.IsLeader() {
+		v.replica.trigger.RequestTimestamp()
 	}
 }
 
@@ -47,7 +45,7 @@ func (v *Versions) wakeForChange() {
 // a node that joins now needs to support only [Versions.Next], because it will receive no data in a higher version.
 func (v *Versions) IsSettled() bool {
 	_, changes := v.Next()
-	return !changes && !v.fsm.snapshotPredatesDowngrade()
+	return !changes && !v.snapshotPredatesDowngrade()
 }
 
 // shouldWithholdEntry reports whether this leader must not send entry to followers, because the entry is in
@@ -55,9 +53,30 @@ func (v *Versions) IsSettled() bool {
 // entries can survive the compaction that follows a downgrade, which keeps entries for slow followers and
 // those after the previous snapshot.
 func (v *Versions) shouldWithholdEntry(entry *raft.Log) bool {
-	isApplied := entry.Type == raft.LogCommand && entry.Index <= v.fsm.lastApplied.Load()
-	if !isApplied || command.ProtocolVersionOf(entry.Data) <= v.fsm.state.ProtocolVersion() {
+	r := v.replica
+	isApplied := entry.Type == raft.LogCommand && entry.Index <= r.fsm.lastApplied.Load()
+	if !isApplied || command.ProtocolVersionOf(entry.Data) <= r.State().ProtocolVersion() {
 		return false
 	}
-	return v.fsm.life.current.Load() && v.node.IsLeader() // Raft also reads the log while it starts
+	return r.isCurrent() && r.IsLeader() // Raft also reads the log while it starts
+}
+
+// onChange is called after the entry at index changed the state's protocol version.
+func (v *Versions) onChange(index uint64, oldVersion uint8) {
+	r := v.replica
+	v.changedAt.Store(r.State().Clock())
+	if r.State().ProtocolVersion() < oldVersion {
+		v.downgradeIndex.Store(index)
+		if r.life.ctx.Err() == nil { // a stopped replica may have no Raft instance
+			r.compactor.request()
+		}
+	}
+}
+
+// snapshotPredatesDowngrade reports whether the protocol version was downgraded after the newest snapshot
+// was taken. A node that runs an older release could not read that snapshot, so a new one is needed. That
+// applies to followers too, because any of them may become the leader.
+func (v *Versions) snapshotPredatesDowngrade() bool {
+	index := v.downgradeIndex.Load()
+	return index > 0 && v.replica.snapshots.Newest().Index < index
 }

@@ -11,9 +11,7 @@ import (
 
 // Voting controls whether a replica takes part in elections.
 type Voting struct {
-	node       *raftNode
-	log        raft.LogStore
-	resumed    bool                       // the replica started from existing state
+	replica    *Replica
 	membership atomic.Pointer[Membership] // nil until the replica runs
 
 	enabled        atomic.Bool               // see Enable
@@ -32,7 +30,7 @@ func (v *Voting) Suspend(d time.Duration) {
 
 // isSuspended reports whether this node must currently neither vote nor campaign.
 func (v *Voting) isSuspended() bool {
-	if v.resumed && !v.enabled.Load() {
+	if v.replica.resumed && !v.enabled.Load() {
 		return true
 	}
 	until := v.suspendedUntil.Load()
@@ -45,7 +43,7 @@ func (v *Voting) intercept(message any) (raft.RPCResponse, bool) {
 		return raft.RPCResponse{}, false
 	}
 	header := raft.RPCHeader{ProtocolVersion: raftrpc.ProtocolVersion}
-	term := v.node.currentTerm()
+	term := v.replica.currentTerm()
 	switch message.(type) {
 	case *raft.RequestVoteRequest:
 		return raft.RPCResponse{Response: &raft.RequestVoteResponse{RPCHeader: header, Term: term}}, true
@@ -59,7 +57,7 @@ func (v *Voting) intercept(message any) (raft.RPCResponse, bool) {
 // than the local one, it calls [Membership.RejectedStaleCandidate].
 func (v *Voting) onRejected(req *raft.RequestVoteRequest) {
 	var last raft.Log
-	if err := v.log.GetLog(v.node.raft.LastIndex(), &last); err != nil {
+	if err := v.replica.log.GetLog(v.replica.raft.LastIndex(), &last); err != nil {
 		return // the log is being compacted; leave the election to Raft's timeouts
 	}
 	isStale := last.Term > req.LastLogTerm || (last.Term == req.LastLogTerm && last.Index > req.LastLogIndex)

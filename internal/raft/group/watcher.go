@@ -4,36 +4,21 @@ import (
 	"context"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/raft/proposer"
 )
 
 // reportReadsTimeout bounds one call of [Membership.ReportReads].
 const reportReadsTimeout = time.Second
 
-// A watcher is the task that reacts to the events of a running replica's Raft node.
-type watcher struct {
-	node       *raftNode
-	life       *lifetime
-	fsm        *stateMachine
-	proposer   *proposer.Proposer
-	leadership *Leadership
-	versions   *Versions
-	sender     *forward.Sender
-	contact    *leaderContact
-	logger     hclog.Logger
-}
-
-// run observes Raft, and runs the leader's tasks while this node leads.
+// watch observes Raft, and runs the leader's tasks while this node leads.
 //
 // Raft drops observations when the channel is full, so an observation only means that the leader may have
 // changed. LeaderCh keeps only the latest value, so it can deliver true twice if the leadership is lost and
 // regained.
-func (w *watcher) run(m Membership) {
+func (r *Replica) watch(m Membership) {
 	observations := make(chan raft.Observation, 16)
 	observer := raft.NewObserver(observations, false, func(o *raft.Observation) bool {
 		switch o.Data.(type) {
@@ -43,60 +28,60 @@ func (w *watcher) run(m Membership) {
 		return false
 	})
 	unreachable := make(map[raft.ServerID]bool)
-	w.node.raft.RegisterObserver(observer)
-	defer w.node.raft.DeregisterObserver(observer)
+	r.raft.RegisterObserver(observer)
+	defer r.raft.DeregisterObserver(observer)
 	stop := func() {}
 	defer func() { stop() }()
-	reads := forward.NewReadReporter(w.fsm.state)
+	reads := forward.NewReadReporter(r.State())
 	report := time.NewTimer(reads.Interval)
 	defer report.Stop()
-	w.notifyLeaderChange(m)
+	r.notifyLeaderChange(m)
 	for {
 		select {
-		case <-w.life.ctx.Done():
+		case <-r.life.ctx.Done():
 			return
 		case o := <-observations:
-			w.notifyLeaderChange(m)
-			w.logReachability(o, unreachable)
-		case leading := <-w.node.raft.LeaderCh():
-			w.contact.update() // record the last contact now, before unresponsive followers are forgotten
+			r.notifyLeaderChange(m)
+			r.logReachability(o, unreachable)
+		case leading := <-r.raft.LeaderCh():
+			r.group.UpdateContact() // record the last contact now, before unresponsive followers are forgotten
 			stop()
 			stop = func() {}
 			if leading {
-				stop = w.lead(m)
+				stop = r.lead(m)
 			}
-		case <-w.node.rpc.Commits.Changed:
-			if w.node.IsLeader() {
-				w.leadership.triggerReplication()
+		case <-r.rpc.Commits.Changed:
+			if r.IsLeader() {
+				r.Leadership.triggerReplication()
 			}
 		case <-report.C:
-			if b := reads.Next(w.node.hasRemoteLeader()); len(b) > 0 {
-				w.life.calls.Go(func() { w.reportReads(m, b) })
+			if b := reads.Next(r.hasRemoteLeader()); len(b) > 0 {
+				r.life.calls.Go(func() { r.reportReads(m, b) })
 			}
-			w.versions.wakeForChange()
+			r.Versions.wakeForChange()
 			report.Reset(reads.Interval)
 		}
 	}
 }
 
-func (w *watcher) notifyLeaderChange(m Membership) {
-	w.sender.LeaderChanged()
+func (r *Replica) notifyLeaderChange(m Membership) {
+	r.group.LeaderChanged()
 	m.LeaderChanged()
 }
 
 // lead starts the leader's tasks. The returned function stops them.
-func (w *watcher) lead(m Membership) (stop func()) {
-	ctx, cancel := context.WithCancel(w.life.ctx)
-	cluster := &leaderHooks{Membership: m, fsm: w.fsm, versions: w.versions, sender: w.sender}
-	tasks := panics.Group{Fail: w.life.onPanic}
-	tasks.Go(func() { w.proposer.Lead(ctx, cluster) })
+func (r *Replica) lead(m Membership) (stop func()) {
+	ctx, cancel := context.WithCancel(r.life.ctx)
+	cluster := &leaderHooks{Membership: m, replica: r}
+	tasks := panics.Group{Fail: r.life.onPanic}
+	tasks.Go(func() { r.Proposer.Lead(ctx, cluster) })
 	tasks.Go(func() { m.Lead(ctx) })
 	// Stop the stall detector last. A blocked state machine keeps the tasks above from exiting, and no new
 	// tasks start until they do. If this node is re-elected in the meantime, the old detector must still be
 	// running to make it step down.
-	stallCtx, cancelStalls := context.WithCancel(w.life.ctx)
-	stalls := panics.Group{Fail: w.life.onPanic}
-	stalls.Go(func() { w.leadership.watchStalls(stallCtx, w.proposer) })
+	stallCtx, cancelStalls := context.WithCancel(r.life.ctx)
+	stalls := panics.Group{Fail: r.life.onPanic}
+	stalls.Go(func() { r.Leadership.watchStalls(stallCtx) })
 	return func() {
 		cancel()
 		tasks.Wait()
@@ -105,49 +90,50 @@ func (w *watcher) lead(m Membership) (stop func()) {
 	}
 }
 
-func (w *watcher) reportReads(m Membership, reads []byte) {
-	ctx, cancel := context.WithTimeout(w.life.ctx, reportReadsTimeout)
+func (r *Replica) reportReads(m Membership, reads []byte) {
+	ctx, cancel := context.WithTimeout(r.life.ctx, reportReadsTimeout)
 	defer cancel()
 	m.ReportReads(ctx, reads)
 }
 
 // logReachability logs when a member becomes unreachable or reachable again.
-func (w *watcher) logReachability(o raft.Observation, unreachable map[raft.ServerID]bool) {
+func (r *Replica) logReachability(o raft.Observation, unreachable map[raft.ServerID]bool) {
 	switch data := o.Data.(type) {
 	case raft.FailedHeartbeatObservation:
 		if !unreachable[data.PeerID] {
 			unreachable[data.PeerID] = true
-			w.logger.Warn("member is unreachable", "event", "member_unreachable", "node", data.PeerID,
+			r.logger.Warn("member is unreachable", "event", "member_unreachable", "node", data.PeerID,
 				"last_contact", data.LastContact)
 		}
 	case raft.ResumedHeartbeatObservation:
 		delete(unreachable, data.PeerID)
-		w.logger.Info("member is reachable again", "event", "member_reachable", "node", data.PeerID)
+		r.logger.Info("member is reachable again", "event", "member_reachable", "node", data.PeerID)
 	}
 }
 
 // leaderHooks implements [proposer.Cluster].
 type leaderHooks struct {
 	Membership
-	fsm      *stateMachine
-	versions *Versions
-	sender   *forward.Sender
+	replica *Replica
 }
 
 // OnAccepting redirects the pending writes to this node.
-func (h *leaderHooks) OnAccepting() { h.sender.LeaderChanged() }
+func (h *leaderHooks) OnAccepting() { h.replica.group.LeaderChanged() }
 
 // Prepare runs before the first batch of a term. It returns false if the leadership was lost.
 func (h *leaderHooks) Prepare(ctx context.Context) bool {
-	h.versions.proposed.Store(0) // discard any protocol version proposed in an earlier term
-	h.fsm.state.Visibility.FinishReplay()
-	h.fsm.role.onLeading()
+	r := h.replica
+	r.Versions.proposed.Store(0) // discard any protocol version proposed in an earlier term
+	r.State().Visibility.FinishReplay()
+	r.group.visibleFrom.Store(0) // a leader's state includes every acknowledged write
 	if !h.PrepareLeadership(ctx) {
 		return false
 	}
-	h.fsm.time.caughtUp.Store(true)
+	r.time.caughtUp.Store(true)
 	return true
 }
 
 // ProtocolVersion returns the result of [Versions.Next].
-func (h *leaderHooks) ProtocolVersion() (version uint8, changes bool) { return h.versions.Next() }
+func (h *leaderHooks) ProtocolVersion() (version uint8, changes bool) {
+	return h.replica.Versions.Next()
+}
