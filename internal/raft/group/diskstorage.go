@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -14,6 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
 	"github.com/inelpandzic/imdgo/internal/raft/logstore"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -30,7 +33,6 @@ const (
 )
 
 // diskStorage is the storage of a replica that keeps its log, its votes and its snapshots in a directory.
-// See diskcompaction.go for when the log is compacted.
 type diskStorage struct {
 	replica   *Replica
 	dir       string
@@ -212,4 +214,145 @@ func (s *diskSnapshot) Release() {
 	defer panics.Catch(s.onPanic)
 	s.stopAbortHook()
 	s.view.Close()
+}
+
+// An on-disk log is compacted whenever a snapshot is written. A snapshot holds the whole state, so one is written only
+//   - when the entries after the newest snapshot exceed both [memory.Budget.LogLimit] and the size of that snapshot,
+//     which is checked after each append to a log above that limit, and when the budget changes;
+//   - when a follower needs a snapshot that Raft would not send otherwise; see [Replica.SendSnapshot];
+//   - after a downgrade of the protocol version, so that an older release can read the newest snapshot.
+//
+// None is written while one is being received. The first case also waits while an older snapshot is being sent.
+//
+// Compaction keeps the entries after the second-newest snapshot, in case the newest one turns out to be corrupt. It
+// also keeps those after any snapshot that is being sent, and the newest entries up to half of the limit.
+
+const (
+	// transferGracePeriod is how long after a snapshot transfer an on-disk log keeps the entries that
+	// follow that snapshot, so that the receiver can catch up from the log.
+	transferGracePeriod = 3 * time.Second
+	// maxTransferLogBudgets limits the log entries that a node keeps on disk for snapshot transfers, as a
+	// multiple of its memory budget.
+	maxTransferLogBudgets = 2
+	// snapshotRetryInterval is the delay after a snapshot could not be written to disk.
+	snapshotRetryInterval = time.Second
+)
+
+// compact is one attempt of the [compactor].
+func (s *diskStorage) compact() (again bool) {
+	r := s.replica
+	s.limitTransfers()
+	err := s.compactIfDue()
+	if err != nil && r.life.ctx.Err() == nil {
+		r.logger.Warn("failed to write snapshot", "event", "snapshot_failed", "error", err)
+		wait.Sleep(r.life.ctx, snapshotRetryInterval)
+	}
+	wait.Sleep(r.life.ctx, compactRetryInterval)
+	return r.Versions.snapshotPredatesDowngrade()
+}
+
+// compactIfDue writes a snapshot and compacts the log, by the rules above.
+func (s *diskStorage) compactIfDue() error {
+	urgent := s.replica.compactor.isUrgent()
+	if s.snapshots.Receiving() {
+		return nil // the incoming snapshot will replace the whole log
+	}
+	if !urgent && !s.isSnapshotDue() {
+		return nil
+	}
+	keep := s.snapshots.Newest().Index
+	if lowest, ok := s.snapshots.Transferring(transferGracePeriod); ok && lowest < keep {
+		if !urgent {
+			return nil // a new snapshot would remove the one that is being sent
+		}
+		keep = lowest
+	}
+	s.log.Pin(keep)
+	return s.replica.compactor.compactNow(s.log, s.replica.Budget().LogLimit)
+}
+
+// isSnapshotDue reports whether the log has grown enough since the newest snapshot.
+func (s *diskStorage) isSnapshotDue() bool {
+	newest := s.snapshots.Newest()
+	return s.log.BytesAfter(newest.Index) > max(s.replica.Budget().LogLimit, newest.Size)
+}
+
+// limitTransfers cancels this replica's snapshot transfers if the node retains too many log entries for
+// transfers. Otherwise, a slow follower could fill the leader's disk.
+func (s *diskStorage) limitTransfers() {
+	if _, ok := s.snapshots.Transferring(transferGracePeriod); !ok {
+		return
+	}
+	metadata := s.replica.group.metadata
+	retained := metadata.diskBytesForTransfers()
+	for _, g := range metadata.partitionGroups() {
+		retained += g.diskBytesForTransfers()
+	}
+	if retained/maxTransferLogBudgets > s.replica.Budget().Total {
+		s.snapshots.CancelTransfers()
+		s.replica.fsm.logAbortedTransfer(retained)
+	}
+}
+
+// sealedFile is the name of the empty file that marks a replica as sealed.
+const sealedFile = "stopped"
+
+// markSealed prevents the replica in dir from running again after a restart.
+func markSealed(dir string) error {
+	return errors.Join(os.MkdirAll(dir, 0o700), // the directory may have been deleted
+		os.WriteFile(filepath.Join(dir, sealedFile), nil, 0o600), datadir.Sync(dir))
+}
+
+// IsSealed reports whether the replica in dir is sealed.
+func IsSealed(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, sealedFile))
+	return err == nil
+}
+
+// BelongsTo reports whether the replica in dir was written by the given incarnation.
+func BelongsTo(dir string, incarnation transport.Incarnation) bool {
+	return logstore.BelongsTo(datadir.LogPathIn(dir), uint64(incarnation))
+}
+
+func isCorrupt(err error) bool {
+	return errors.Is(err, datadir.ErrCorrupt) || errors.Is(err, logstore.ErrCorrupt) ||
+		errors.Is(err, snapshot.ErrCorrupt)
+}
+
+// WithAdvice appends instructions for the operator to err if it reports that the data directory dir is
+// corrupt. It returns other errors unchanged.
+func WithAdvice(err error, dir string) error {
+	if !isCorrupt(err) {
+		return err
+	}
+	return fmt.Errorf("%w; remove %s to rejoin the cluster as a new node", err, dir)
+}
+
+// IsIncomplete reports whether err means that a replica is corrupt, or is missing part of its log or state.
+func IsIncomplete(err error) bool {
+	return isCorrupt(err) || errors.Is(err, ErrNoReplica) || errors.Is(err, errStateDropped) ||
+		errors.Is(err, raft.ErrLogNotFound)
+}
+
+// raiseProtocolVersion records that the data directory, if any, contains data in the given protocol version, so that
+// an older release can tell that it cannot use it. It must be called before any such data is stored.
+func (g *Group) raiseProtocolVersion(version uint8) error {
+	if g.metadata.dir == nil {
+		return nil
+	}
+	return g.metadata.dir.RaiseProtocolVersion(version)
+}
+
+// watchDirectory starts a task that stops the node if files disappear from its data directory. It lists the files
+// before it starts the task, because a write can be acknowledged before the task first runs.
+func (r *Replica) watchDirectory(dir *datadir.Dir) {
+	err := dir.RecordFiles()
+	r.life.tasks.Go(func() {
+		if err == nil {
+			err = dir.Watch(r.life.ctx)
+		}
+		if err != nil {
+			r.life.onFailure(err)
+		}
+	})
 }

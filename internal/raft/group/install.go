@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/panics"
@@ -339,4 +340,12 @@ func (m *stateMachine) finishRestore() {
 		m.replica.time.observeSnapshot(m.group.State.Clock())
 	}
 	m.group.deliverRestored()
+}
+
+// deliverRestored is called after a snapshot is installed. The snapshot may include operations of local callers.
+// This node never applied those itself, so deliverRestored looks up their results in the restored state.
+func (g *Group) deliverRestored() {
+	g.Writes.Restored(g.State.Clock(), func(first uint64, count int) ([]command.Result, bool) {
+		return g.State.RetainedResults(g.Origin, first, count)
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/memory"
@@ -49,5 +50,31 @@ func TestReadFindsAnEntryThatIsRenewedDuringTheRead(t *testing.T) {
 	e, err := g.Read(t.Context(), g.State.Table("m"), ReadOptions{}, "lease", func() (int64, error) { return 0, nil })
 	if want := time.Hour + 119*time.Second; err != nil || time.Duration(e.Expiry) != want {
 		t.Errorf("the read returned %+v, %v; want expiry %v", e, err, want)
+	}
+}
+
+// compactingLog holds only no-op entries, starting at first. A lookup of an earlier entry simulates a
+// command that was just applied and compacted.
+type compactingLog struct {
+	raft.LogStore
+	first       uint64
+	lastApplied uint64
+}
+
+func (l *compactingLog) GetLog(index uint64, entry *raft.Log) error {
+	if index < l.first {
+		l.lastApplied = l.first - 1
+		return raft.ErrLogNotFound
+	}
+	*entry = raft.Log{Index: index, Type: raft.LogNoop}
+	return nil
+}
+
+// A linearizable read must wait for a command that is applied and compacted during the search.
+func TestReadIndexIncludesConcurrentlyCompactedCommands(t *testing.T) {
+	log := &compactingLog{first: 8, lastApplied: 3}
+	newest := raft.Log{Index: 10, Type: raft.LogNoop}
+	if got := lastCommand(log, newest, func() uint64 { return log.lastApplied }); got != 7 {
+		t.Errorf("the read waits for entry %d, want 7", got)
 	}
 }
