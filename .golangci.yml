@@ -90,7 +90,6 @@ linters:
             - pkg: github.com/inelpandzic/imdgo/internal/kv/invalidation
             - pkg: github.com/inelpandzic/imdgo/internal/kv/local
             - pkg: github.com/inelpandzic/imdgo/internal/kv/registry
-            - pkg: github.com/inelpandzic/imdgo/internal/loader/misses
         config:
           files: [*engine, "!**/{manage,status,loader,kv}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/config$]

@@ -25,7 +25,7 @@ type Counters struct {
 	LastMismatch atomic.Pointer[Mismatch] // the latest such value; updated at most about once a second
 }
 
-// CountRead counts a lookup of GetOrLoad or Aside that found no usable entry in the map. hit reports whether the
+// CountRead counts a lookup of GetOrLoad that found no usable entry in the map. hit reports whether the
 // value was found in this node's unreplicated cache of loaded values instead.
 func (c *Counters) CountRead(hit bool) {
 	if hit {

@@ -22,8 +22,6 @@ type Observer interface {
 	Forget(name, key string)
 	ForgetAll(name string)
 	ForgetTags(command.Tags)
-	// QueueInvalidations is the last chance to invalidate before the store closes.
-	QueueInvalidations()
 }
 
 // Observe starts reporting the map's writes to the store's Observer. It is opt-in, so that maps that never

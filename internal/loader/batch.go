@@ -15,7 +15,6 @@ type batch struct {
 	loadEnd node.Moment // set when the values are stored
 
 	hasShadows  bool // the keys hold entries of another running release, which the values will not replace
-	isFill      bool // the values come from Aside.Fill, which stores them without a lease
 	awaitedTags bool // awaitHidden has already waited for pending tag invalidations
 }
 

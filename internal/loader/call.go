@@ -43,7 +43,6 @@ type call struct {
 	tagsVersion     uint64        // the load reflects all tag invalidations up to this version; set before it starts
 	tracking        fsm.Tracking
 	isReload        bool   // the key has a value, but that is in doubt
-	isStored        bool   // its write has succeeded for all of its keys
 	loaded          result // what the load function returned
 
 	// Guarded by Group.mu.

@@ -1,4 +1,4 @@
-// Package loader implements GetOrLoad, refresh-ahead and cache-aside, on encoded keys and values.
+// Package loader implements GetOrLoad and refresh-ahead, on encoded keys and values.
 //
 // As in golang.org/x/sync/singleflight, concurrent callers on this node share the loads of a key. A lease from the
 // leader extends this to the whole cluster.

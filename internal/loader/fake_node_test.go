@@ -2,7 +2,6 @@ package loader
 
 import (
 	"context"
-	"errors"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -155,8 +154,6 @@ func (m *fakeMap) IsDue(e group.Entry) bool {
 func (m *fakeMap) Age(e group.Entry) time.Duration { return time.Since(time.Unix(0, int64(e.Birth))) }
 
 func (m *fakeMap) Observe() {}
-
-func (m *fakeMap) Invalidate(context.Context, []kv.Key) error { return errors.ErrUnsupported }
 
 func (m *fakeMap) WriteTTL(opts kv.WriteOptions) (command.TTL, error) { return opts.TTL, opts.Err }
 func (m *fakeMap) Lifetime(ttl command.TTL) time.Duration             { return time.Duration(ttl.Nanoseconds) }

@@ -37,10 +37,6 @@ type Group struct {
 	replicatedStores, partitionedStores window
 	revalidations                       revalidationClock
 
-	misses           *missTable
-	comparisons      comparisonTable
-	closeComparisons sync.Once
-
 	sequence atomic.Uint64 // a logical clock that orders requests and loads; it advances under mu
 
 	mu           sync.Mutex              // guards the fields below, and parts of many other types
@@ -52,7 +48,7 @@ type Group struct {
 
 func newGroup(env environment) *Group {
 	g := &Group{environment: env, keys: make(map[local.Key]*keyState), loading: make(map[*fetch]struct{}),
-		numRefreshes: make(map[string]int), misses: newMissTable(env)}
+		numRefreshes: make(map[string]int)}
 	g.revalidations.origin = g.host.Now()
 	panics.AfterDone(g.store.Fail, g.store.Closing(), func() {
 		g.mu.Lock()
@@ -437,7 +433,6 @@ func (g *Group) reattach(f *fetch) {
 // the node-local cache.
 func (g *Group) Forget(name, key string) {
 	k := local.Key{Map: name, Key: key}
-	g.misses.addWrite(k) // first, because a fill creates its call before it checks for writes
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.local.Remove(k)
@@ -448,7 +443,6 @@ func (g *Group) Forget(name, key string) {
 
 // ForgetAll is Forget for all keys of a map.
 func (g *Group) ForgetAll(name string) {
-	g.misses.addWriteToAll(name)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.local.Clear(name)

@@ -82,8 +82,6 @@ type table interface {
 	Lifetime(command.TTL) time.Duration
 	// CheckValue returns an error if a value cannot be stored.
 	CheckValue(kv.Value) error
-	// Invalidate removes keys from the cluster, and waits for that until ctx is done.
-	Invalidate(ctx context.Context, keys []kv.Key) error
 }
 
 // A schema relates stored values to the value type of one map.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -65,8 +64,6 @@ type loader struct {
 	group  *Group
 	table  table
 	schema schema
-
-	fillsWithoutMiss atomic.Uint64
 }
 
 func newLoader(g *Group, t table, schema schema, s settings) *loader {

@@ -54,7 +54,7 @@ func (l *loader) isDue(h *hit) bool {
 
 // startRefresh starts reloading those of the entries and node-local values in due that have no call in flight.
 func (l *loader) startRefresh(src source, opts kv.WriteOptions, due []hit) {
-	if len(due) == 0 || src == nil { // Aside.Get has no function to refresh with
+	if len(due) == 0 {
 		return
 	}
 	due = due[:min(len(due), command.MaxElements)]

@@ -40,8 +40,7 @@ func (f *fetch) store(_ int, b *batch) error {
 	defer b.releaseHold(absent)
 	var values, removals, shadows []*call
 	outage := b.shard.Outage()
-	isCoordinated := b.lease != nil || b.isFill
-	mayWrite := outage == 0 && isCoordinated && !slices.ContainsFunc(b.calls, (*call).precedesJoin)
+	mayWrite := outage == 0 && b.lease != nil && !slices.ContainsFunc(b.calls, (*call).precedesJoin)
 	for i, c := range b.calls {
 		r := &c.loaded
 		absent[i] = !r.found && r.err == nil && !r.precedesGap
@@ -164,7 +163,6 @@ func (f *fetch) write(ctx context.Context, b *batch, calls []*call) {
 	discarded, overwritten, err := f.storeUnchanged(ctx, b, calls)
 	isRefused := err != nil && !errors.Is(err, errs.ErrTooLarge)
 	for i, c := range calls {
-		c.isStored = err == nil && discarded == 0
 		if !isRemoval && (isRefused || c.isHidden()) {
 			f.keep(calls[i : i+1])
 		} else {

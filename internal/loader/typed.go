@@ -166,37 +166,3 @@ func (f manyFunc[K, V]) load(ctx context.Context, keys []string, t table, opts k
 	}
 	return results, nil
 }
-
-// Aside implements cache-aside for a replicated map. It is a type of its own, so that only its users compile it.
-type Aside[K value.Key, V any] struct{ Typed *Typed[K, V] }
-
-// Get is the lookup of GetOrLoad. It records a miss.
-func (a Aside[K, V]) Get(key K) (v V, found bool) {
-	var due hit
-	if a.Typed.loader.isLocal() && a.Typed.get(context.Background(), key, &v, &due) {
-		return v, true
-	}
-	return a.lookUpOrMiss(key)
-}
-
-func (a Aside[K, V]) lookUpOrMiss(key K) (v V, found bool) {
-	m := &a.Typed.Map
-	use := func(decoded V, err error) bool {
-		if err == nil {
-			v = decoded
-			found = true
-		}
-		return found
-	}
-	a.Typed.loader.lookUpOrMiss(m.Key(key), func(ctx context.Context, _ int, h *hit) bool {
-		entry := toKV(h)
-		return use(m.DecodeHit(ctx, &entry))
-	}, func(_ int, r result) { use(m.Decode(r.Bytes)) })
-	return v, found
-}
-
-// Fill matches a miss of Get.
-func (a Aside[K, V]) Fill(key K, v V, opts kv.WriteOptions) {
-	l := a.Typed.loader
-	l.fill(a.Typed.Map.Key(key), encode(l.table.(kvTable).Map, key, v, &opts).Value, opts)
-}

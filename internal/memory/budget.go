@@ -9,7 +9,7 @@ const (
 	// maxLogLimit is the upper bound of [Budget.LogLimit].
 	maxLogLimit = 64 << 20
 	// A node sets aside 1/localDivisor of its memory budget for node-local data, that is, data that is not
-	// replicated: read tables, change events for watchers, unreplicated results of load functions, open misses
+	// replicated: read tables, change events for watchers, unreplicated results of load functions,
 	// and pending invalidations. For small budgets, that amount is raised to minLocalBytes, but not beyond
 	// 1/smallLocalDivisor of the budget.
 	localDivisor      = 20

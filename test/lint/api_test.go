@@ -54,7 +54,7 @@ func TestPublicSignaturesHaveNoInternalTypes(t *testing.T) {
 
 // maxNames is the maximum number of exported constants, functions, types and variables in package imdgo, so
 // that New, OpenMap, Get and Set stay easy to find.
-const maxNames = 94
+const maxNames = 92
 
 func TestPublicAPIStaysSmall(t *testing.T) {
 	testtier.Standard(t)

@@ -30,7 +30,7 @@ func parsePackage(t *testing.T, p *pkg) (*token.FileSet, []*ast.File) {
 	return fset, files
 }
 
-// TestEveryMethodHasAnExample checks the public methods and constructors of Aside, Cache, Cluster and both
+// TestEveryMethodHasAnExample checks the public methods and constructors of Cache, Cluster and both
 // kinds of maps.
 func TestEveryMethodHasAnExample(t *testing.T) {
 	_, ours := listPackages(t)
@@ -54,7 +54,7 @@ func TestEveryMethodHasAnExample(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, typ := range d.Types {
-		if !slices.Contains([]string{"Aside", "Cache", "Cluster", "Map", "PartitionedMap"}, typ.Name) {
+		if !slices.Contains([]string{"Cache", "Cluster", "Map", "PartitionedMap"}, typ.Name) {
 			continue
 		}
 		for _, m := range append(typ.Methods, typ.Funcs...) {

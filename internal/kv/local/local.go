@@ -116,7 +116,6 @@ type Cache struct {
 	node   Node
 	memory Memory
 	bytes  atomic.Int64 // memory used by the entries; written with mu held
-	lent   atomic.Int64 // see Lend
 
 	mu      sync.Mutex // guards the fields below
 	entries *simplelru.LRU[Key, *Value]
@@ -151,22 +150,7 @@ func (c *Cache) shrink() {
 	}
 }
 
-func (c *Cache) limit() int64    { return max(c.store.MaxLocalBytes()-c.lent.Load(), 0) }
-func (c *Cache) overLimit() bool { return c.bytes.Load() > c.limit() }
-
-// Lend gives up bytes of the cache's memory for other data. A negative number returns them. The borrower must stay
-// within [Cache.MaxLent].
-func (c *Cache) Lend(bytes int64) {
-	c.lent.Add(bytes)
-	c.memory.Reserve(bytes)
-	c.shrink()
-}
-
-// MaxLent returns how many bytes the cache currently lends at most.
-func (c *Cache) MaxLent() int64 { return c.store.MaxLocalBytes() / 4 }
-
-// OnShrink registers a function that is called when [Cache.MaxLent] may have fallen.
-func (c *Cache) OnShrink(f func()) { c.memory.OnShrink(f) }
+func (c *Cache) overLimit() bool { return c.bytes.Load() > c.store.MaxLocalBytes() }
 
 func (c *Cache) evict() {
 	for c.overLimit() {
@@ -264,7 +248,7 @@ func (c *Cache) Add(k Key, v *Value, sequence uint64) bool {
 	if old, ok := c.entries.Peek(k); ok && old.Start.At.After(v.Start.At) {
 		return false
 	}
-	if v.cost(k) > c.limit() {
+	if v.cost(k) > c.store.MaxLocalBytes() {
 		c.entries.Remove(k)
 		return false
 	}

@@ -31,7 +31,7 @@ const (
 	SetIfVersion
 	Delete
 	DeleteIfVersion
-	Load      // GetOrLoad; or Get, a query and Fill, if the map has the prefix Aside
+	Load      // GetOrLoad
 	Inspect   // Stats and StateHash
 	Ready     // waits until the node is ready
 	Members   // lists the cluster's members
@@ -354,9 +354,6 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 	case Clear:
 		return m.Clear(ctx)
 	case Load, LoadMany:
-		if IsAside(req.Map) {
-			return c.loadAside(ctx, m.(*imdgo.Map[string, Value]), req, res)
-		}
 		return c.load(ctx, m, req, res)
 	case GetMany:
 		return getMany(ctx, m, req, res)

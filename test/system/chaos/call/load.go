@@ -123,25 +123,6 @@ func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) err
 	return err
 }
 
-// loadAside looks a key up through an Aside. After a miss, it queries the database, and calls Fill.
-func (c *Caller) loadAside(ctx context.Context, m *imdgo.Map[string, Value], req *Call, res *Result) error {
-	aside := imdgo.NewAside(m)
-	key := req.Keys[0]
-	value, found := aside.Get(key)
-	if !found {
-		values, err := c.build(ctx, req, req.Keys)
-		if err != nil {
-			return err
-		}
-		value = values[key]
-		aside.Fill(key, value)
-	}
-	res.Value = value.N
-	res.Loaded = !found
-	res.Queries = c.database.takeQueries(req.Map)
-	return nil
-}
-
 // getOrLoad calls GetOrLoad or GetOrLoadMany, depending on req.Kind.
 func getOrLoad(ctx context.Context, m anyMap, req *Call,
 	load func(context.Context, []string) (map[string]Value, error)) (map[string]Value, error) {

@@ -35,8 +35,6 @@ const (
 	// Lasting is the name prefix of maps whose entries outlast a run, in any release. It comes after the prefixes
 	// Partitioned and Tagged.
 	Lasting = "lasting "
-	// Aside is the name prefix of maps that are loaded through an imdgo.Aside. It comes after the prefix Lasting.
-	Aside = "aside "
 	// Awaited is opened with WaitForAll. It has the prefix Lasting.
 	Awaited = "awaited"
 )
@@ -59,9 +57,6 @@ const (
 
 // IsPartitioned reports whether the named map is partitioned.
 func IsPartitioned(name string) bool { return strings.HasPrefix(name, Partitioned) }
-
-// IsAside reports whether the named map is loaded through an imdgo.Aside.
-func IsAside(name string) bool { return strings.Contains(name, Lasting+Aside) }
 
 func isLasting(name string) bool { return strings.Contains(name, Lasting) }
 

@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -60,8 +59,6 @@ func mayFail(run *Run, e *Event) bool {
 		return true
 	case isInvalidation(e):
 		return false
-	case isLoad(e) && call.IsAside(e.Call.Map): // only the harness's own query can fail
-		return e.failedWith(context.DeadlineExceeded)
 	case isLoad(e):
 		return e.failedWith(imdgo.ErrTimeout)
 	case e.failedWith(imdgo.ErrStale):

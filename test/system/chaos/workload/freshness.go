@@ -21,8 +21,6 @@ import (
 //
 // The workload tolerates the loss of all entries, and a split brain.
 type freshness struct {
-	aside bool // read through an Aside instead of GetOrLoad
-
 	mu        sync.Mutex // guards the fields below
 	rows      int        // the number of rows created
 	unchanged []mapKey   // the entries whose rows have yet to change, oldest first
@@ -67,15 +65,8 @@ func (w *freshness) maps(c *Client) []string {
 	run := c.recorder.run
 	r := rand.New(rand.NewPCG(run.Seed, 0))
 	prefix := call.Lasting
-	if w.aside {
-		prefix += call.Aside
-	}
 	names := []string{prefix + call.Rows, call.Tagged + prefix + call.Rows,
-		fmt.Sprint(prefix, cleared, c.IntN(clearedMaps), " ", call.Rows)}
-	if w.aside {
-		return names
-	}
-	names = append(names, prefix+call.RefreshedRows)
+		fmt.Sprint(prefix, cleared, c.IntN(clearedMaps), " ", call.Rows), prefix + call.RefreshedRows}
 	if r.IntN(4) == 0 {
 		names = append(names, withPrefix(call.Partitioned, names)...)
 	}
@@ -94,7 +85,7 @@ func (w *freshness) write(c *Client) {
 		switch n := c.IntN(8); {
 		case n < 5:
 			w.change(c, &loads)
-		case n == 5 && !w.aside:
+		case n == 5:
 			w.set(c)
 		}
 	}
@@ -105,9 +96,6 @@ func (w *freshness) newKey() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.rows++
-	if w.aside {
-		return fmt.Sprint("a", w.rows)
-	}
 	return fmt.Sprint("r", w.rows)
 }
 
@@ -136,7 +124,7 @@ func (w *freshness) addRow(c *Client, loads *sync.WaitGroup) {
 func (w *freshness) loadOf(c *Client, entry mapKey) call.Call {
 	req := call.Call{Kind: call.Load, Map: entry.mapName, Keys: []string{entry.key}, Delay: c.upTo(maxQueryTime),
 		Timeout: patientTimeout}
-	if c.IntN(4) == 0 && !call.IsAside(req.Map) {
+	if c.IntN(4) == 0 {
 		req.Kind = call.LoadMany
 	}
 	if lastDigit := entry.key[len(entry.key)-1]; lastDigit%2 == 0 {
@@ -217,7 +205,7 @@ func (w *freshness) change(c *Client, loads *sync.WaitGroup) {
 	lookup := w.loadOf(c, entry)
 	if call.IsPartitioned(entry.mapName) {
 		time.Sleep(partitionLag + slowest)
-	} else if !w.aside {
+	} else {
 		lookup.Kind = []call.Kind{lookup.Kind, lookup.Kind, call.Get, call.GetMany, call.Read}[c.IntN(5)]
 	}
 	c.onAll(func(node string) {
@@ -323,26 +311,10 @@ func (w *freshness) Finish(c *Client) {
 	}
 	w.unaudited = slices.Clone(w.changed)
 	w.audit(c)
-	if w.aside && run.InProcess {
-		w.fillAndGet(c)
-	}
-}
-
-// fillAndGet loads a new key twice on one node. Without the second call's hit, a cache that keeps nothing would pass.
-func (w *freshness) fillAndGet(c *Client) {
-	req := w.loadOf(c, mapKey{w.maps(c)[0], w.newKey()})
-	first := c.DoOnAny(req)
-	req.Timeout = finalTimeout
-	c.Do(first.Node, req)
 }
 
 // Check implements [Workload].
 func (w *freshness) Check(run *Run, calls []*Event) *Violation {
-	for _, e := range calls {
-		if e.Call.Timeout == finalTimeout && e.Result.Loaded {
-			return violation("Get missed a key that its node had just filled, long after the last fault", e)
-		}
-	}
 	p := probesOf(calls)
 	return cmp.Or(checkHealthyReads(run, calls, p), checkMinute(run, calls, p))
 }

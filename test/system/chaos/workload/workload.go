@@ -49,7 +49,6 @@ var All = map[string]func() Workload{
 	"idle":          func() Workload { return &idle{} },
 	Restarts:        func() Workload { return &restarts{} },
 	Freshness:       func() Workload { return &freshness{} },
-	"aside":         func() Workload { return &freshness{aside: true} },
 }
 
 // Freshness names the workload that checks the guarantee against stale values.

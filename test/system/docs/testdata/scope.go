@@ -95,7 +95,6 @@ var (
 	cache                  *imdgo.Cache
 	users, products, pages *imdgo.Map[string, User]
 	counters, prices       *imdgo.Map[string, int]
-	aside                  *imdgo.Aside[string, User]
 	images                 *imdgo.PartitionedMap[string, []byte]
 	entry                  imdgo.Entry[User]
 	version                imdgo.Version

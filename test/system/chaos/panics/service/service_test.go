@@ -140,7 +140,6 @@ func load(context.Context, string) (string, error) { return "loaded", nil }
 // use makes every kind of call, and checks that each returns promptly.
 func (in *instance) use(t *testing.T, key string) {
 	r, p, c := in.replicated, in.partitioned, in.Cache
-	aside := imdgo.NewAside(r)
 	many := map[string]string{key: "a", "b": "c"}
 	for name, call := range map[string]func(){
 		"Set":       func() { _ = r.Set(ctx, key, "v", imdgo.TTL(time.Second)) },
@@ -161,10 +160,6 @@ func (in *instance) use(t *testing.T, key string) {
 		"Increment":      func() { _, _ = in.counters.Increment(ctx, key, 1) },
 		"Invalidate":     func() { _ = r.Invalidate(ctx, key) },
 		"InvalidateTags": func() { _ = c.InvalidateTags(ctx, key) },
-		"Aside": func() {
-			aside.Get(key + " aside")
-			aside.Fill(key+" aside", "v")
-		},
 		"Watch": func() {
 			short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 			defer cancel()
