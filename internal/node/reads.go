@@ -161,6 +161,13 @@ func (r *Reads) awaitPosition(ctx context.Context, p Position) error {
 	return nil
 }
 
+// SeenCluster returns the ID of the last cluster whose entries local readers may have seen, or 0 if there is none.
+// Unlike [Node.Cluster], it names the previous cluster until this node applies the log of the next.
+func (r *Reads) SeenCluster() uint64 {
+	cluster, _ := r.metadata.Seen()
+	return uint64(cluster)
+}
+
 // Seen returns the latest position whose effects local readers may have seen.
 func (r *Reads) Seen() Position {
 	cluster, index := r.metadata.Seen()

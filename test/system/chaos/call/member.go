@@ -1,9 +1,11 @@
 package call
 
 import (
+	"strconv"
 	"strings"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/manage"
 )
 
 // Member is a node's view of its place in a cluster.
@@ -22,8 +24,14 @@ func (c *Caller) member() Member {
 	return m
 }
 
-// ClusterOf returns the ID of a node's cluster, or "" if it belongs to none.
-func ClusterOf(cache *imdgo.Cache) string { return ClusterOfBookmark(cache.Bookmark().String()) }
+// ClusterOf returns the ID of the last cluster whose log a node has applied, or "" if there is none.
+func ClusterOf(cache *imdgo.Cache) string {
+	id := manage.Of(cache).SeenCluster()
+	if id == 0 {
+		return ""
+	}
+	return strconv.FormatUint(id, 16)
+}
 
 // ClusterOfBookmark is like [ClusterOf], for the cluster that issued a bookmark.
 func ClusterOfBookmark(bookmark string) string {

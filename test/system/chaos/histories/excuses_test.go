@@ -67,7 +67,7 @@ func (r *record) see(at time.Duration, voters ...*node) {
 		ids = append(ids, n.name+"1")
 	}
 	for i, n := range voters {
-		r.views = append(r.views, view{at: at, node: n, id: ids[i], bookmark: "1", voters: ids})
+		r.views = append(r.views, view{at: at, node: n, id: ids[i], seenCluster: "1", voters: ids})
 	}
 }
 

@@ -50,7 +50,7 @@ type world struct {
 	mu     sync.Mutex          // guards the fields below, and the processes of all nodes
 	owners map[string]*service // the service to which each cluster belongs, by cluster ID
 	// clusters maps each node ID to the cluster in which that node has made a write. Only a write is
-	// reliable evidence, because until then, the node's bookmark can still name its previous cluster.
+	// reliable evidence, because until then, call.ClusterOf can still name the node's previous cluster.
 	clusters    map[string]string
 	formations  map[string]*formation // by cluster ID
 	brokenLinks []brokenLink

@@ -14,7 +14,7 @@ type view struct {
 	at          time.Duration
 	node        *node
 	id          string
-	bookmark    string   // the cluster in its bookmark, which may still be the previous one
+	seenCluster string   // the result of call.ClusterOf, which may still be the previous cluster
 	voters      []string // their node IDs
 	unreachable int
 }
@@ -22,7 +22,7 @@ type view struct {
 // viewOf returns the current view of one of n's processes. It has no voters if the process knows none.
 func (n *node) viewOf(cache *imdgo.Cache) view {
 	v := view{at: time.Since(n.start), node: n}
-	v.bookmark, v.id = incarnation(cache)
+	v.seenCluster, v.id = incarnation(cache)
 	for _, m := range cache.Cluster().Members() {
 		if m.Role != monitor.RoleNonVoter {
 			v.voters = append(v.voters, m.NodeID)
@@ -57,7 +57,7 @@ func (w *world) clusterOf(v view) string {
 	for _, id := range v.voters {
 		cluster = cmp.Or(cluster, w.clusters[id])
 	}
-	return cmp.Or(cluster, v.bookmark)
+	return cmp.Or(cluster, v.seenCluster)
 }
 
 // votersIn returns the minimum and maximum number of a cluster's voters during t, or zeros if there is no view. The
