@@ -1,15 +1,11 @@
 package imdgo
 
 import (
-	"encoding/base64"
-	"fmt"
-	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/node"
-	"github.com/inelpandzic/imdgo/internal/panics"
 )
 
 // Consistency is the guarantee that a read provides. It is a [ReadOption], and a [MapOption] that
@@ -76,75 +72,3 @@ func (m MaxStaleness) applyRead(s *node.Guarantee) error {
 }
 
 func (m MaxStaleness) applyMap(s *kv.MapOptions) error { return m.applyRead(&s.Read) }
-
-// A Bookmark records a node's position in the log, for read-your-writes across nodes. Send it to a
-// client with the response, and pass it to [After] in the client's next request, on any node. A
-// read with the zero Bookmark does not wait.
-//
-// A bookmark is valid in one cluster. If that has since restarted empty or been recovered,
-// a read with the bookmark returns [ErrInvalid], and the caller should discard it.
-type Bookmark struct{ at node.Position }
-
-// Bookmark returns a bookmark that covers everything this node has written or read so far. It does
-// not contact other nodes.
-func (c *Cache) Bookmark() Bookmark {
-	defer panics.Catch(c.store.Fail)
-	return Bookmark{c.node.Reads.Seen()}
-}
-
-// String encodes the bookmark for [ParseBookmark]. The result consists of letters, digits, hyphens
-// and underscores, so it is safe in an HTTP header or a cookie. It is at most 40 bytes long, or 400
-// if the cluster uses partitioned maps.
-func (b Bookmark) String() string {
-	text := fmt.Sprintf("%016x-%d", b.at.Cluster, b.at.Index)
-	if b.at.Partitions != "" {
-		text += "-" + base64.RawURLEncoding.EncodeToString([]byte(b.at.Partitions))
-	}
-	return text
-}
-
-// ParseBookmark decodes the result of [Bookmark.String]. For any other input, it returns
-// [ErrInvalid].
-func ParseBookmark(s string) (Bookmark, error) {
-	var b Bookmark
-	if len(s) > maxBookmark {
-		return b, errs.Invalidf("bookmark is too long: %d bytes (max %d): %q…", len(s), maxBookmark, s[:40])
-	}
-	_, err := fmt.Sscanf(s, "%016x-%d", &b.at.Cluster, &b.at.Index)
-	if err == nil {
-		_, rest, _ := strings.Cut(s, "-")
-		_, parts, _ := strings.Cut(rest, "-")
-		var decoded []byte
-		decoded, err = base64.RawURLEncoding.DecodeString(parts)
-		b.at.Partitions = node.PartitionIndexes(decoded)
-	}
-	if err != nil || b.String() != s {
-		return Bookmark{}, errs.Invalidf("%q is not a bookmark", strings.ToValidUTF8(s, "?"))
-	}
-	return b, nil
-}
-
-// After returns a [ReadOption] that makes a read wait until it can see everything that the bookmark covers.
-// Pass it to [Map.GetEntry] to read a client's own writes on another node; see [Bookmark].
-func After(b Bookmark) ReadOption { return after{b} }
-
-// maxBookmark is the maximum length of an encoded bookmark: 16 digits, a hyphen, 20 digits, and the
-// positions in 32 partitions.
-const maxBookmark = 37 + 1 + (32*8*4+2)/3
-
-type after struct{ Bookmark }
-
-func (a after) applyRead(s *node.Guarantee) error {
-	if a.Bookmark == (Bookmark{}) {
-		return nil
-	}
-	if s.After != (node.Position{}) && s.After.Cluster != a.at.Cluster {
-		return errs.Invalidf("bookmarks %v and %v belong to different clusters", Bookmark{s.After}, a.Bookmark)
-	}
-	s.After = node.Position{
-		Cluster:    a.at.Cluster,
-		Index:      max(s.After.Index, a.at.Index),
-		Partitions: s.After.Partitions.Max(a.at.Partitions),
-	}
-	return nil
-}

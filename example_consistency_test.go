@@ -4,71 +4,10 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"net/http"
-	"net/http/httptest"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
 )
-
-// This example provides read-your-writes to a user whose requests reach different servers. A
-// bookmark in a cookie makes each server wait until it has applied everything that the user has
-// seen on the others.
-func ExampleAfter() {
-	cache, err := imdgo.New()
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer cache.Close()
-	carts, err := imdgo.OpenMap[string, int](cache, "carts", imdgo.SchemaVersion(1))
-	if err != nil {
-		log.Fatal(err)
-	}
-
-	handler := func(w http.ResponseWriter, r *http.Request) {
-		var seen imdgo.Bookmark // a read with the zero Bookmark does not wait
-		if cookie, err := r.Cookie("seen"); err == nil {
-			seen, _ = imdgo.ParseBookmark(cookie.Value)
-		}
-		cart, _ := carts.GetEntry(r.Context(), "ada", imdgo.After(seen)) // a missing cart is treated as empty
-		if err := carts.Set(r.Context(), "ada", cart.Value+1); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		http.SetCookie(w, &http.Cookie{Name: "seen", Value: cache.Bookmark().String()})
-		fmt.Fprintf(w, "%d items", cart.Value+1)
-	}
-
-	w := httptest.NewRecorder()
-	handler(w, httptest.NewRequest("POST", "/", nil))
-	again := httptest.NewRequest("POST", "/", nil)
-	again.AddCookie(w.Result().Cookies()[0])
-	w = httptest.NewRecorder()
-	handler(w, again)
-	fmt.Println(w.Body)
-	// Output: 2 items
-}
-
-func ExampleCache_Bookmark() {
-	cache, err := imdgo.New()
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer cache.Close()
-	if err := cache.Set("k", "v"); err != nil {
-		log.Fatal(err)
-	}
-	text := cache.Bookmark().String()
-	bookmark, err := imdgo.ParseBookmark(text)
-	fmt.Println(bookmark == cache.Bookmark(), err)
-	// Output: true <nil>
-}
-
-func ExampleParseBookmark() {
-	_, err := imdgo.ParseBookmark("not a bookmark")
-	fmt.Println(err)
-	// Output: imdgo: invalid: "not a bookmark" is not a bookmark
-}
 
 func ExampleMaxStaleness() {
 	cache, err := imdgo.New()

@@ -36,7 +36,7 @@ type WriteOption interface {
 	applyWrite(kv.WriteOptions) kv.WriteOptions
 }
 
-// A ReadOption configures a single read. The options are [Consistency], [MaxStaleness] and [After].
+// A ReadOption configures a single read. The options are [Consistency] and [MaxStaleness].
 // They replace the map's default, and if there are several, the read satisfies all of them.
 type ReadOption interface{ applyRead(*node.Guarantee) error }
 

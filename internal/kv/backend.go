@@ -9,7 +9,6 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/kv/checkin"
-	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/node"
@@ -87,9 +86,7 @@ func (b *replicatedBackend) checkTags(_ context.Context, _ time.Duration, checks
 
 // partitionBackend reads a shard in a partition.
 type partitionBackend struct {
-	node   *node.Node
 	part   *partition.Partition
-	at     invalidation.Group
 	table  *fsm.Table
 	target command.Target
 	leases *lease.Client
@@ -98,26 +95,18 @@ type partitionBackend struct {
 }
 
 func (b *partitionBackend) lookup(ctx context.Context, key string, g node.Guarantee) (group.Entry, error) {
-	// The log indexes in g.After are meaningless in another cluster.
-	if id := g.After.Cluster; id != 0 && id != b.node.Cluster() {
-		sameCluster := node.Guarantee{After: node.Position{Cluster: id}}
-		if _, err := b.node.Reads.Await(ctx, sameCluster); err != nil {
-			return group.Entry{}, err
-		}
-	}
 	opts := lookupOptions(b.target, g)
-	index := g.After.Partition(b.at.Index)
 	if !opts.Linearizable {
-		if e, err := b.part.Read(ctx, b.table, opts, key, index); err != partition.ErrNoReplica {
+		if e, err := b.part.Read(ctx, b.table, opts, key); err != partition.ErrNoReplica {
 			return e, err
 		}
 	}
-	return b.part.Fetch(ctx, opts, key, index)
+	return b.part.Fetch(ctx, opts, key)
 }
 
 // lookupLocally is an eventual lookup that fails if this node holds no replica.
 func (b *partitionBackend) lookupLocally(ctx context.Context, key string) (group.Entry, error) {
-	return b.part.Read(ctx, b.table, lookupOptions(b.target, node.Guarantee{}), key, 0)
+	return b.part.Read(ctx, b.table, lookupOptions(b.target, node.Guarantee{}), key)
 }
 
 // track returns an empty Tracking, because the leader tracks the keys that it has leased.

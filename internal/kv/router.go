@@ -109,7 +109,7 @@ func (r *partitionRouter) newShard(part *partition.Partition, at invalidation.Gr
 	s.Group = part
 	s.at = at
 	s.Leases = store.node.Leases.Client(part.Group, name, part.CallLeader)
-	s.backend = &partitionBackend{store.node, part, at, s.Table, r.target, s.Leases, store.watermarks.Of(part)}
+	s.backend = &partitionBackend{part, s.Table, r.target, s.Leases, store.watermarks.Of(part)}
 	s.preparer = store.registry.NewPartitionPreparer(r.opened, r.target.Declared, part, registry.PartitionCopy{
 		ID:          fsm.MapID{Name: name, Type: r.metadata.Target.Type},
 		Reservation: r.metadata.Table,

@@ -36,7 +36,7 @@ func TestReadLeaseAfterAPause(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			metadata := &group.Group{State: fsm.New(nil), Clock: clock.New(clock.System{}, clock.Hooks{})}
 			source := new(pausedSource)
-			r := &Reads{groups: groups{metadata: metadata}, clock: source}
+			r := &Reads{metadata: metadata, clock: source}
 			r.freshness.advance(Moment{At: time.Now(), Elapsed: source.Elapsed() - test.age}, r.Resets())
 			metadata.Clock.CoarseElapsed() // starts the coarse clock
 

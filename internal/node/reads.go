@@ -3,7 +3,6 @@ package node
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -17,12 +16,11 @@ import (
 	"github.com/inelpandzic/imdgo/internal/failpoint"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
-	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // Reads serves reads of replicated maps, after waiting until the local state is recent enough.
 type Reads struct {
-	groups
+	metadata     *group.Group
 	member       *currentMember
 	clock        clock.Source
 	metrics      *metrics.Node
@@ -38,8 +36,6 @@ type Reads struct {
 type Guarantee struct {
 	// Linearizable requires every write that was acknowledged before the call.
 	Linearizable bool
-	// After is a position that the replica must have reached.
-	After Position
 	// Bounded requires every write that was acknowledged more than Staleness before the call.
 	Bounded   bool
 	Staleness time.Duration
@@ -63,32 +59,23 @@ func (r *Reads) Read(ctx context.Context, t *fsm.Table, kind command.MapType, ke
 // readTime is 0. Usually g is already satisfied, and Await returns without creating a context, which would
 // cost more than the read.
 func (r *Reads) Await(ctx context.Context, g Guarantee) (readTime int64, err error) {
-	if r.hasReached(g.After) && r.isRecent(g) {
+	if r.isRecent(g) {
 		return 0, nil
 	}
-	if g.Linearizable && g.After == (Position{}) {
+	if g.Linearizable {
 		return r.barrier(ctx) // barrier applies the default timeout more cheaply than a context
 	}
 	ctx, cancel := r.metadata.Writes.WithTimeout(ctx)
 	defer cancel()
 	ctx, stop := r.metadata.Writes.UntilQuorumLost(ctx)
 	defer stop()
-	if err := r.awaitPosition(ctx, g.After); err != nil {
-		return 0, err
-	}
-	if g.Linearizable {
-		return r.barrier(ctx)
-	}
-	if r.isRecent(g) {
-		return 0, nil
-	}
 	if err = r.catchUp(ctx); err != nil && !errors.Is(err, errs.ErrClosed) {
 		err = fmt.Errorf("%w: could not reach a quorum: %w", errs.ErrStale, err)
 	}
 	return 0, err
 }
 
-// isRecent reports whether this replica satisfies g without waiting. It ignores g.After.
+// isRecent reports whether this replica satisfies g without waiting.
 func (r *Reads) isRecent(g Guarantee) bool {
 	return !g.Linearizable && (!g.Bounded || (r.freshness.age(r) <= g.Staleness && r.metadata.Clock.Known()))
 }
@@ -102,17 +89,6 @@ func (r *Reads) catchUp(ctx context.Context) error {
 	return r.AwaitTimestamp(ctx)
 }
 
-// hasReached reports whether this replica has reached p and knows the cluster time. Until the time is
-// known, reads miss all entries with an expiry.
-func (r *Reads) hasReached(p Position) bool {
-	if p == (Position{}) {
-		return true
-	}
-	m := r.member.Load()
-	inCluster := m != nil && clusterOf(m) == p.Cluster
-	return inCluster && m.Metadata().HasApplied(p.Index) && r.metadata.Clock.Known()
-}
-
 // AwaitTimestamp waits until the leader has appended a new timestamp to the log, and this node has applied
 // it.
 func (r *Reads) AwaitTimestamp(ctx context.Context) error {
@@ -123,62 +99,11 @@ func (r *Reads) AwaitTimestamp(ctx context.Context) error {
 	return nil
 }
 
-// joinPollInterval is how often awaitPosition checks whether this node has joined a cluster.
-const joinPollInterval = 5 * time.Millisecond
-
-// awaitPosition waits until hasReached(p) is true.
-//
-// A position from another cluster is an error only if this node's own cluster still has a quorum. Scenario:
-// a network partition isolates this node, while the others lose their data and bootstrap a new cluster. A
-// caller brings a bookmark from that cluster to this node. If it got an error, it would retry without the
-// bookmark, and read a stale value.
-func (r *Reads) awaitPosition(ctx context.Context, p Position) error {
-	confirmedCluster := uint64(0) // ID of the cluster in which a barrier has succeeded; 0 before that
-	for !r.hasReached(p) {
-		var err error
-		m := r.member.Load()
-		switch cluster := clusterOf(m); {
-		case ctx.Err() != nil:
-			err = r.metadata.Writes.NotSentError(ctx)
-		case cluster == 0:
-			err = r.metadata.Writes.Err()
-			wait.Sleep(ctx, joinPollInterval)
-		case cluster != p.Cluster && cluster == confirmedCluster:
-			err = fmt.Errorf("%w: %w", errs.ErrInvalid, ErrOtherCluster)
-		case cluster != p.Cluster:
-			err = r.Barrier(ctx)
-			confirmedCluster = cluster
-		default:
-			applied := m.Metadata().AwaitApplied(ctx, p.Index)
-			if applied && !r.metadata.Clock.Known() {
-				err = r.catchUp(ctx)
-			}
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // SeenCluster returns the ID of the last cluster whose entries local readers may have seen, or 0 if there is none.
 // Unlike [Node.Cluster], it names the previous cluster until this node applies the log of the next.
 func (r *Reads) SeenCluster() uint64 {
 	cluster, _ := r.metadata.Seen()
 	return uint64(cluster)
-}
-
-// Seen returns the latest position whose effects local readers may have seen.
-func (r *Reads) Seen() Position {
-	cluster, index := r.metadata.Seen()
-	p := Position{Cluster: uint64(cluster), Index: index}
-	var indexes []byte
-	for _, part := range r.partitions.All() {
-		_, index := part.Seen()
-		indexes = binary.BigEndian.AppendUint64(indexes, index)
-	}
-	p.Partitions = PartitionIndexes(indexes)
-	return p
 }
 
 // freshness tracks the latest moment up to which this replica is known to hold all acknowledged writes.

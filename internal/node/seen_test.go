@@ -28,11 +28,16 @@ func restartAfterWrite(t *testing.T, afterWrite func(*Node)) *Node {
 	return n
 }
 
-// Callers keep the values that they read in a previous incarnation, so a bookmark must still cover them.
-func TestPositionOutlivesTheIncarnation(t *testing.T) {
-	var before Position
-	n := restartAfterWrite(t, func(n *Node) { before = n.Reads.Seen() })
-	if after := n.Reads.Seen(); before == (Position{}) || after != before {
+// Callers keep the values that they read in a previous incarnation, so the seen index must still cover them.
+func TestSeenIndexOutlivesTheIncarnation(t *testing.T) {
+	type position struct{ cluster, index uint64 }
+	seen := func(n *Node) position {
+		_, index := n.metadata.Seen()
+		return position{n.Reads.SeenCluster(), index}
+	}
+	var before position
+	n := restartAfterWrite(t, func(n *Node) { before = seen(n) })
+	if after := seen(n); before == (position{}) || after != before {
 		t.Errorf("position %v before the restart, %v after; want equal and nonzero", before, after)
 	}
 }

@@ -69,8 +69,7 @@ func TestInvalidPagesAreRejected(t *testing.T) {
 	}
 }
 
-// A client has forged its bookmark (a read-your-writes token), so its read waits for a log entry that will
-// never exist. The retries must slow down.
+// A read requires a log entry that no reachable replica has. The retries must slow down.
 func TestReadRetriesBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		requested := 0

@@ -40,15 +40,13 @@ func (p *Partition) IsCurrent() bool {
 }
 
 // Read returns the cache entry for key from the local replica. It returns [ErrNoReplica] unless the replica
-// has applied the log up to index, and up to the highest index that any earlier read on this node has
-// observed.
-func (p *Partition) Read(ctx context.Context, t *fsm.Table, l group.ReadOptions, key string,
-	index uint64) (group.Entry, error) {
+// has applied the log up to the highest index that any earlier read on this node has observed.
+func (p *Partition) Read(ctx context.Context, t *fsm.Table, l group.ReadOptions, key string) (group.Entry, error) {
 	_, seen := p.Seen()
-	return p.read(ctx, t, l, key, max(index, seen))
+	return p.read(ctx, t, l, key, seen)
 }
 
-// read is like Read, but ignores the index that earlier reads on this node have observed. Only the leader
+// read is like Read, but requires index, whatever earlier reads on this node have observed. Only the leader
 // can serve a linearizable read.
 func (p *Partition) read(ctx context.Context, t *fsm.Table, l group.ReadOptions, key string,
 	index uint64) (group.Entry, error) {

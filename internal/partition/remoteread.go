@@ -18,10 +18,10 @@ import (
 )
 
 // Fetch is like Read, but reads from any replica, trying the leader first.
-func (p *Partition) Fetch(ctx context.Context, l group.ReadOptions, key string, index uint64) (group.Entry, error) {
+func (p *Partition) Fetch(ctx context.Context, l group.ReadOptions, key string) (group.Entry, error) {
 	_, seen := p.Seen()
 	found := make([]group.Entry, 1)
-	q := KeyRead{Partition: p.index(), Key: key, partition: p, index: max(index, seen)}
+	q := KeyRead{Partition: p.index(), Key: key, partition: p, index: seen}
 	if err := p.owner.fetch(ctx, l, []KeyRead{q}, []int{0}, found); err != nil {
 		return group.Entry{}, err
 	}
@@ -31,7 +31,7 @@ func (p *Partition) Fetch(ctx context.Context, l group.ReadOptions, key string, 
 // CatchUp makes all later reads on this node include the writes that the partition acknowledged before the call. Any
 // linearizable read does that, because reads never go back; see [Partition.Read].
 func (p *Partition) CatchUp(ctx context.Context) error {
-	_, err := p.Fetch(ctx, group.ReadOptions{Linearizable: true}, "", 0)
+	_, err := p.Fetch(ctx, group.ReadOptions{Linearizable: true}, "")
 	return err
 }
 
@@ -56,7 +56,7 @@ func (p *Partitions) read(ctx context.Context, l group.ReadOptions, reads []KeyR
 	found = make([]group.Entry, len(reads))
 	var pending []int
 	for i, q := range reads {
-		found[i], err = q.partition.Read(ctx, q.partition.Table(l.Map), l, q.Key, 0)
+		found[i], err = q.partition.Read(ctx, q.partition.Table(l.Map), l, q.Key)
 		if err != nil {
 			_, reads[i].index = q.partition.Seen()
 			pending = append(pending, i)
@@ -125,8 +125,7 @@ const (
 )
 
 // backOff sleeps, exponentially longer each time, once all nodes have been tried. The backoff matters because
-// a read may never succeed: the log index that it waits for can come from a bookmark (a read-your-writes
-// token), which an application's clients can forge.
+// a read may keep failing until its timeout, as when no reachable replica has the log index that it requires.
 func backOff(ctx context.Context, attempts int) {
 	if attempts > maxVoters {
 		wait.Sleep(ctx, min(minBackoff<<min(attempts-maxVoters-1, 16), maxBackoff))
@@ -312,7 +311,7 @@ func (p *Partition) Page(ctx context.Context, l group.ReadOptions, want group.Pa
 	// Large values are not returned inline, so fetch them by key.
 	for i, e := range page.Entries {
 		if !e.Found() {
-			page.Entries[i], err = p.Fetch(ctx, l, e.Key, index)
+			page.Entries[i], err = p.Fetch(ctx, l, e.Key)
 			if err != nil {
 				return group.Page{}, err
 			}

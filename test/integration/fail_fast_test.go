@@ -15,9 +15,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// callsNeedingLeader returns the writes and consistent reads of m. unseen is the bookmark of a write that
-// m's node has not applied.
-func callsNeedingLeader(m mapOf[int], key string, unseen imdgo.Bookmark) map[string]func() error {
+// callsNeedingLeader returns the writes and consistent reads of m.
+func callsNeedingLeader(m mapOf[int], key string) map[string]func() error {
 	read := func(o imdgo.ReadOption) func() error {
 		return func() error { _, err := m.GetEntry(ctx, key, o); return err }
 	}
@@ -37,7 +36,6 @@ func callsNeedingLeader(m mapOf[int], key string, unseen imdgo.Bookmark) map[str
 		"Clear":           func() error { return m.Clear(ctx) },
 	}
 	if m, isReplicated := m.(*imdgo.Map[string, int]); isReplicated {
-		calls["After"] = read(imdgo.After(unseen))
 		calls["Snapshot"] = func() error {
 			for _, err := range m.Snapshot(ctx, imdgo.Linearizable) {
 				return err
@@ -64,7 +62,7 @@ func TestCallsFailFastWithoutAQuorum(t *testing.T) {
 			} else {
 				s.start(t)
 			}
-			n, other := s.Followers()[0], s.Followers()[1]
+			n := s.Followers()[0]
 			if variant == "leader" {
 				n = s.Leader()
 			}
@@ -77,14 +75,11 @@ func TestCallsFailFastWithoutAQuorum(t *testing.T) {
 
 			// run makes all calls, and checks that they return at the moment when the quorum is declared
 			// lost.
-			run := func(unseen imdgo.Bookmark, maySend bool) {
+			run := func(maySend bool) {
 				var calling sync.WaitGroup
 				start := time.Now()
 				for i, m := range []mapOf[int]{m, m, m, m, m, m, unused} { // keys of several partitions
-					for name, call := range callsNeedingLeader(m, fmt.Sprint(i), unseen) {
-						if name == "After" && unseen == (imdgo.Bookmark{}) {
-							continue
-						}
+					for name, call := range callsNeedingLeader(m, fmt.Sprint(i)) {
 						calling.Go(func() {
 							err := call()
 							lost := n.Cache.Stats().QuorumLost
@@ -108,9 +103,8 @@ func TestCallsFailFastWithoutAQuorum(t *testing.T) {
 				calling.Wait()
 			}
 			time.Sleep(time.Millisecond)
-			run(imdgo.Bookmark{}, true)
-			ok(t, other.Cache.Set("unseen", 1))
-			run(other.Cache.Bookmark(), false)
+			run(true)
+			run(false)
 
 			s.Heal()
 			ok(t, n.Cache.WaitReady(ctx))
@@ -120,21 +114,18 @@ func TestCallsFailFastWithoutAQuorum(t *testing.T) {
 	}
 }
 
-// Calls that wait for the partitions to be created, or for a bookmark, also fail when the quorum is lost.
+// Calls that wait for the partitions to be created also fail when the quorum is lost.
 func TestOtherWaitsFailWhenQuorumIsLost(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
-		n, leader := c.Followers()[0], c.Leader()
+		n := c.Followers()[0]
 		c.Isolate(n.Name)
 		defer c.Heal()
-		ok(t, leader.Cache.Set("k", 1))
 		var calling sync.WaitGroup
 		for range 2 {
 			calling.Go(func() { wantErr(t, openPartitioned[int](t, n.Cache, "p").Set(ctx, "k", 1), imdgo.ErrNoLeader) })
 		}
-		_, err := open[string, int](t, n.Cache, "m").GetEntry(ctx, "k", imdgo.After(leader.Cache.Bookmark()))
-		wantErr(t, err, imdgo.ErrNoLeader)
 		calling.Wait()
 		if late := time.Since(n.Cache.Stats().QuorumLost); late != 0 {
 			t.Errorf("the calls returned %v after the quorum was lost", late)

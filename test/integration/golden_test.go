@@ -86,11 +86,3 @@ func TestDirectoryOfLaterRelease(t *testing.T) {
 		}
 	}
 }
-
-// A bookmark from one release must be parsed by every other.
-func TestGoldenBookmark(t *testing.T) {
-	const text = "0123456789abcdef-42-AAAAAAAAAAEAAAAAAAAAAg"
-	if bookmark, err := imdgo.ParseBookmark(text); err != nil || bookmark.String() != text {
-		t.Errorf("ParseBookmark = %v, %v", bookmark, err)
-	}
-}

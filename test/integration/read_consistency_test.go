@@ -29,83 +29,32 @@ func wantValue(t *testing.T, m *imdgo.Map[string, int], key string, want int, op
 	}
 }
 
-// A node's bookmark covers its own writes and any other writes that it has read. A distant node sees them
-// with the bookmark, and a stale value without it.
-func TestBookmarkCoversWritesAndReadsOfAnotherNode(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3)
-		far := distantFollower(c)
-		remote := mapOn[int](t, c, far.Name, "m")
-		writer, reader := c.Leader(), c.Followers()[0]
-		if reader == far {
-			reader = c.Followers()[1]
-		}
-		old := 0
-		for i, how := range []string{"its own write", "a value that it has read"} {
-			ok(t, mapOn[int](t, c, writer.Name, "m").Set(ctx, "k", i+1))
-			bookmark := writer.Cache.Bookmark()
-			if i == 1 {
-				settle()
-				if v, _ := mapOn[int](t, c, reader.Name, "m").Get("k"); v != i+1 {
-					t.Fatalf("%s has not received the value", reader.Name)
-				}
-				bookmark = reader.Cache.Bookmark()
-			}
-			if v, _ := remote.Get("k"); v != old {
-				t.Fatalf("%s: the distant node already has %d", how, v)
-			}
-			parsed, err := imdgo.ParseBookmark(bookmark.String())
-			ok(t, err)
-			wantValue(t, remote, "k", i+1, imdgo.After(parsed))
-			old = i + 1
-		}
-	})
-}
-
-func TestBookmarkSurvivesLeaderChangeAndRestart(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3)
-		leader := c.Leader()
-		ok(t, mapOn[int](t, c, leader.Name, "m").Set(ctx, "k", 1))
-		bookmark := leader.Cache.Bookmark()
-		c.Kill(leader.Name)
-		for _, n := range c.Nodes() {
-			wantValue(t, mapOn[int](t, c, n.Name, "m"), "k", 1, imdgo.After(bookmark))
-		}
-		c.Start(leader.Name)
-		wantValue(t, mapOn[int](t, c, leader.Name, "m"), "k", 1, imdgo.After(bookmark))
-	})
-}
-
 // A node that just installed a snapshot does not know the cluster time yet, so its local reads miss
-// entries with a TTL. A read with a bookmark finds them.
-func TestBookmarkReadFindsTTLEntriesOnJoiningNode(t *testing.T) {
+// entries with a TTL. A linearizable read finds them.
+func TestLinearizableReadFindsTTLEntriesOnJoiningNode(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, joiner := c.Leader(), c.Followers()[0].Name
 		ok(t, mapOn[int](t, c, leader.Name, "m").Set(ctx, "k", 1, imdgo.TTL(time.Hour)))
-		bookmark := leader.Cache.Bookmark()
 		c.Restart(joiner)
-		wantValue(t, mapOn[int](t, c, joiner, "m"), "k", 1, imdgo.After(bookmark))
+		wantValue(t, mapOn[int](t, c, joiner, "m"), "k", 1, imdgo.Linearizable)
 	})
 }
 
-func TestCloseCancelsBookmarkRead(t *testing.T) {
+func TestCloseCancelsLinearizableRead(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, isolated := c.Leader(), c.Followers()[0].Name
 		c.Isolate(isolated)
 		ok(t, leader.Cache.Set("k", 1))
-		m, bookmark := mapOn[int](t, c, isolated, "m"), leader.Cache.Bookmark()
+		m := mapOn[int](t, c, isolated, "m")
 		done := make(chan error)
 		go func() {
 			longCtx, cancel := context.WithTimeout(ctx, time.Hour)
 			defer cancel()
-			_, err := m.GetEntry(longCtx, "k", imdgo.After(bookmark))
+			_, err := m.GetEntry(longCtx, "k", imdgo.Linearizable)
 			done <- err
 		}()
 		time.Sleep(time.Second)
@@ -119,8 +68,8 @@ func TestCloseCancelsBookmarkRead(t *testing.T) {
 }
 
 // A node is isolated while the others lose their state and bootstrap a new cluster. The node must not
-// reject a bookmark from that cluster, because the caller would drop the bookmark and read a stale value.
-func TestBookmarkFromNewerClusterWaitsForRejoin(t *testing.T) {
+// return the value of its previous cluster.
+func TestLinearizableReadWaitsForNewerCluster(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
@@ -130,34 +79,14 @@ func TestBookmarkFromNewerClusterWaitsForRejoin(t *testing.T) {
 		c.Restart("n2")
 		c.Restart("n3")
 		ok(t, mapOn[int](t, c, "n2", "m").Set(ctx, "k", 2))
-		bookmark := c.Node("n2").Cache.Bookmark()
-		_, err := m.GetEntry(ctx, "k", imdgo.After(bookmark))
+		_, err := m.GetEntry(ctx, "k", imdgo.Linearizable)
 		wantErr(t, err, imdgo.ErrNoLeader)
 		c.Heal()
 		// The read must wait for the new cluster, so start it as soon as reads no longer fail fast.
 		eventually(t, "n1 has reached the others", func() bool {
 			return c.Node("n1").Cache.Stats().QuorumLost.IsZero()
 		})
-		wantValue(t, m, "k", 2, imdgo.After(bookmark))
-	})
-}
-
-func TestBookmarkFromPreviousClusterIsInvalid(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3)
-		ok(t, c.Leader().Cache.Set("k", 1))
-		bookmark := c.Leader().Cache.Bookmark()
-		names := []string{"n1", "n2", "n3"}
-		for _, name := range names {
-			c.Kill(name)
-		}
-		for _, name := range names {
-			c.Start(name)
-		}
-		c.WaitReady()
-		_, err := mapOn[int](t, c, "n1", "m").GetEntry(ctx, "k", imdgo.After(bookmark))
-		wantErr(t, err, imdgo.ErrInvalid)
+		wantValue(t, m, "k", 2, imdgo.Linearizable)
 	})
 }
 
@@ -232,26 +161,25 @@ func TestReadOptionsOverrideMapDefault(t *testing.T) {
 	})
 }
 
-// Each user of a website sends consecutive requests to different servers. With a bookmark in a cookie,
+// Each user of a website sends consecutive requests to different servers. With linearizable reads,
 // every request sees the result of the previous one.
-func TestSessionsWithBookmarksAreNeverStale(t *testing.T) {
+func TestSessionsWithLinearizableReadsAreNeverStale(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		distantFollower(c)
 		stale := 0
 		for user := range 100 {
-			key, bookmark := fmt.Sprint("user", user), imdgo.Bookmark{}
+			key := fmt.Sprint("user", user)
 			for request := range 5 {
 				server := mapOn[int](t, c, fmt.Sprintf("n%d", 1+(user+request)%3), "sessions")
 				if v, _ := server.Get(key); v != request {
 					stale++
 				}
 				if request > 0 {
-					wantValue(t, server, key, request, imdgo.After(bookmark))
+					wantValue(t, server, key, request, imdgo.Linearizable)
 				}
 				ok(t, server.Set(ctx, key, request+1))
-				bookmark = c.Node(fmt.Sprintf("n%d", 1+(user+request)%3)).Cache.Bookmark()
 			}
 		}
 		if stale == 0 {

@@ -117,10 +117,9 @@ func TestExpiredEntryStaysExpiredWhenAllNodesRestart(t *testing.T) {
 // entries with a TTL. Reads with stronger consistency find them.
 func TestReadsOnARestartedNodeFindEntriesWithATTL(t *testing.T) {
 	t.Parallel()
-	for name, consistency := range map[string]func(imdgo.Bookmark) imdgo.ReadOption{
-		"After":        imdgo.After,
-		"MaxStaleness": func(imdgo.Bookmark) imdgo.ReadOption { return imdgo.MaxStaleness(time.Second) },
-		"Linearizable": func(imdgo.Bookmark) imdgo.ReadOption { return imdgo.Linearizable },
+	for name, consistency := range map[string]imdgo.ReadOption{
+		"MaxStaleness": imdgo.MaxStaleness(time.Second),
+		"Linearizable": imdgo.Linearizable,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -132,7 +131,7 @@ func TestReadsOnARestartedNodeFindEntriesWithATTL(t *testing.T) {
 				ok(t, c.Converged(ctx))
 				c.Delay(leader.Name, restarted, 20*time.Millisecond)
 				c.Restart(restarted)
-				wantValue(t, mapOn[int](t, c, restarted, "m"), "k", 1, consistency(leader.Cache.Bookmark()))
+				wantValue(t, mapOn[int](t, c, restarted, "m"), "k", 1, consistency)
 			})
 		})
 	}

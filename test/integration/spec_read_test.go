@@ -118,16 +118,6 @@ var readSpecs = []spec{
 			panic("mine")
 		}
 	}},
-	{"a bookmark is valid only in its own cluster", func(t *testing.T, s *fixture) {
-		m, other := openOn[string](t, s, "n1"), openOn[string](t, s, "n2")
-		ok(t, m.Set(ctx, "k", "v"))
-		bookmark := s.Node("n1").Cache.Bookmark()
-		wantResults(t, result(other.GetEntry(ctx, "k", imdgo.After(bookmark))), result(m.GetEntry(ctx, "k")))
-		foreign, err := imdgo.ParseBookmark("0123456789abcdef" + bookmark.String()[16:])
-		ok(t, err)
-		_, err = other.GetEntry(ctx, "k", imdgo.After(foreign))
-		wantErr(t, err, imdgo.ErrInvalid)
-	}},
 	{"an isolated node knows that its entries may be stale", func(t *testing.T, s *fixture) {
 		m := openOn[string](t, s, "n1")
 		ok(t, m.Set(ctx, "k", "v"))

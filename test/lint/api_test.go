@@ -54,7 +54,7 @@ func TestPublicSignaturesHaveNoInternalTypes(t *testing.T) {
 
 // maxNames is the maximum number of exported constants, functions, types and variables in package imdgo, so
 // that New, OpenMap, Get and Set stay easy to find.
-const maxNames = 92
+const maxNames = 89
 
 func TestPublicAPIStaysSmall(t *testing.T) {
 	testtier.Standard(t)

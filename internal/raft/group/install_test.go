@@ -146,8 +146,8 @@ func TestEntriesAreIgnoredWhileStateIsDropped(t *testing.T) {
 	if err := b.Restore(io.NopCloser(nil)); err != nil {
 		t.Fatal(err)
 	}
-	// An on-disk snapshot can end with a barrier, which no replica applies. If its index got into a
-	// bookmark, other nodes would wait for it until the next write.
+	// An on-disk snapshot can end with a barrier, which no replica applies. If its index counted as
+	// seen, other nodes would wait for it until the next write.
 	if _, seenIndex := b.group.Seen(); seenIndex != 8 {
 		t.Errorf("readers have seen entry %d, want 8, the last one that was applied", seenIndex)
 	}

@@ -24,7 +24,7 @@ type Kind uint8
 const (
 	Read Kind = iota + 1
 	Snapshot
-	Bookmark
+	Ping // does nothing, but shows that the process runs
 	Set
 	SetMany
 	SetIfAbsent
@@ -58,7 +58,7 @@ const (
 var kindNames = []string{
 	Read:            "Read",
 	Snapshot:        "Snapshot",
-	Bookmark:        "Bookmark",
+	Ping:            "Ping",
 	Set:             "Set",
 	SetMany:         "SetMany",
 	SetIfAbsent:     "SetIfAbsent",
@@ -117,24 +117,16 @@ type Consistency struct {
 	Linearizable bool
 	Bounded      bool // read with MaxStaleness(Staleness)
 	Staleness    time.Duration
-	After        string // a bookmark that the read must not be older than; empty means none
 }
 
-func (c Consistency) options() (opts []imdgo.ReadOption, err error) {
+func (c Consistency) options() (opts []imdgo.ReadOption) {
 	if c.Linearizable {
 		opts = append(opts, imdgo.Linearizable)
 	}
 	if c.Bounded {
 		opts = append(opts, imdgo.MaxStaleness(c.Staleness))
 	}
-	if c.After != "" {
-		t, err := imdgo.ParseBookmark(c.After)
-		if err != nil {
-			return nil, err
-		}
-		opts = append(opts, imdgo.After(t))
-	}
-	return opts, nil
+	return opts
 }
 
 // Outcome is the effect of a call, as its error describes it.
@@ -156,19 +148,18 @@ type Result struct {
 	Version    uint64
 	Stored     bool // a conditional write was applied
 	Values     map[string]int64
-	Loaded     bool     // the call ran its own load function
-	Queries    []Query  // queries on this node, for this map or its source, that no earlier result has reported
-	Lookups    []Lookup // for a load of pages: the nested calls on this node that no earlier result has reported
-	Pending    int      // the node's pending invalidations after an invalidation or Pending
-	UpdateIDs  []int64  // for Update on Tallies: IDs of the latest updates that Value includes, newest first
-	Batches    []Batch  // for Watch
-	Resets     Resets   // for Watch
-	Bookmark   string
+	Loaded     bool      // the call ran its own load function
+	Queries    []Query   // queries on this node, for this map or its source, that no earlier result has reported
+	Lookups    []Lookup  // for a load of pages: the nested calls on this node that no earlier result has reported
+	Pending    int       // the node's pending invalidations after an invalidation or Pending
+	UpdateIDs  []int64   // for Update on Tallies: IDs of the latest updates that Value includes, newest first
+	Batches    []Batch   // for Watch
+	Resets     Resets    // for Watch
 	Members    []string  // for Members: the address of each member
 	Healthy    bool      // for Members: all members are healthy, and hold all replicas of every partition
 	Node       Node      // for Inspect
 	Member     Member    // for Probe and Commit
-	Clusters   [2]string // with a bookmark or the map prefix Lasting: the node's cluster before and after the call
+	Clusters   [2]string // with the map prefix Lasting: the node's cluster before and after the call
 	Process    int       // number of the process that served the call; starts at 1, and grows with each restart
 	Release    Release   // the release that this process runs
 	Unreadable bool      // for a Read that found nothing: Cache.Readable failed before or after it
@@ -250,7 +241,7 @@ func (c *Caller) Do(req *Call) (res Result) {
 		cancel()
 	}
 	res.Release = c.Release
-	if isLasting(req.Map) || req.After != "" {
+	if isLasting(req.Map) {
 		res.Clusters[0] = ClusterOf(c.cache)
 		defer func() { res.Clusters[1] = ClusterOf(c.cache) }()
 	}
@@ -271,8 +262,7 @@ func (c *Caller) Do(req *Call) (res Result) {
 
 func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 	switch req.Kind {
-	case Bookmark:
-		res.Bookmark = c.cache.Bookmark().String()
+	case Ping:
 		return nil
 	case Inspect:
 		res.Node = c.inspect()
@@ -373,10 +363,7 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 }
 
 func read(ctx context.Context, m anyMap, req *Call, res *Result) error {
-	opts, err := req.options()
-	if err != nil {
-		return err
-	}
+	opts := req.options()
 	if req.Kind == Read {
 		e, err := m.GetEntry(ctx, req.Keys[0], opts...)
 		res.Value = e.Value.N

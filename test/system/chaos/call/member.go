@@ -2,7 +2,6 @@ package call
 
 import (
 	"strconv"
-	"strings"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/manage"
@@ -31,10 +30,4 @@ func ClusterOf(cache *imdgo.Cache) string {
 		return ""
 	}
 	return strconv.FormatUint(id, 16)
-}
-
-// ClusterOfBookmark is like [ClusterOf], for the cluster that issued a bookmark.
-func ClusterOfBookmark(bookmark string) string {
-	cluster, _, _ := strings.Cut(bookmark, "-")
-	return strings.TrimLeft(cluster, "0")
 }

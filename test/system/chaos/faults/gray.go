@@ -205,7 +205,7 @@ func (c *responsiveClock) now() time.Duration { return time.Duration(c.ticks.Loa
 func (c *responsiveClock) tick(cluster Cluster, nodes []string) {
 	time.Sleep(tickInterval)
 	for _, n := range nodes {
-		cluster.Do(n, &call.Call{Kind: call.Bookmark, Timeout: grayDuration})
+		cluster.Do(n, &call.Call{Kind: call.Ping, Timeout: grayDuration})
 	}
 	c.ticks.Add(1)
 }

@@ -71,16 +71,12 @@ func TestStreamsFindStaleValues(t *testing.T) {
 			Bounded:   true,
 			Staleness: 5 * time.Second,
 		}, 1, "want at least 2"},
-		"a bookmark covers what its node had seen": {"b", call.Consistency{After: "t"}, 1, "want at least 2"},
-		"an earlier bookmark requires less":        {"b", call.Consistency{After: "early"}, 1, ""},
-		"no read returns a rejected write":         {"b", call.Consistency{}, 4, "never written"},
-		"no read returns the future":               {"b", call.Consistency{}, 5, "before it was written"},
+		"no read returns a rejected write": {"b", call.Consistency{}, 4, "never written"},
+		"no read returns the future":       {"b", call.Consistency{}, 5, "before it was written"},
 	} {
 		var h history
 		h.add("a", 1, 2, write(1), call.Result{})
-		h.add("a", 3, 4, call.Call{Kind: call.Bookmark}, call.Result{Bookmark: "early"})
 		h.add("a", 5, 6, write(2), call.Result{})
-		h.add("a", 7, 8, call.Call{Kind: call.Bookmark}, call.Result{Bookmark: "t"})
 		h.add("a", 9, 20, write(3), call.Result{})
 		h.add(c.node, 12, 13, read(c.read), call.Result{Value: c.value})
 		h.add("a", 21, 22, write(4), call.Result{Outcome: call.Rejected})
@@ -332,9 +328,6 @@ func TestRestarts(t *testing.T) {
 		result        call.Result
 		wantViolation string
 	}{
-		"a bookmark before the loss": {3, read(call.Consistency{After: "t"}), call.Result{}, ""},
-		"a bookmark after the loss":  {7, read(call.Consistency{After: "t"}), call.Result{}, "accepted a bookmark"},
-		"a rejected bookmark":        {7, read(call.Consistency{After: "t"}), call.Result{Outcome: call.Rejected}, ""},
 		"a version before the loss": {3, call.Call{
 			Kind:       call.SetIfVersion,
 			OldVersion: 10,
@@ -352,7 +345,6 @@ func TestRestarts(t *testing.T) {
 	} {
 		var h history
 		h.add("a", 1, 2, call.Call{Kind: call.SetIfAbsent, Keys: key, Value: 1}, call.Result{Stored: true, Version: 10})
-		h.add("a", 1, 2, call.Call{Kind: call.Bookmark}, call.Result{Bookmark: "t"})
 		c.last.Keys = key
 		h.add("a", c.at, c.at+1, c.last, c.result)
 		start := time.Unix(0, 0)

@@ -68,9 +68,6 @@ func mayFail(run *Run, e *Event) bool {
 		return isLookup && call.CachesRows(e.Call.Map) && strings.Contains(e.Result.Error, "SchemaVersion")
 	case e.failedWith(imdgo.ErrAborted):
 		return e.Call.Kind == call.Snapshot
-	case e.failedWith(imdgo.ErrInvalid): // the cluster of the bookmark has restarted empty, or was recovered
-		isOtherCluster := e.Call.After != "" && call.ClusterOfBookmark(e.Call.After) != e.cluster()
-		return isOtherCluster && run.Faults.worstEffect(period{0, e.To}) >= Disruption
 	}
 	return e.foundUnavailable()
 }

@@ -48,27 +48,6 @@ func TestOnlyDocumentedErrorsAreExcused(t *testing.T) {
 	}
 }
 
-func TestBookmarksStayValidInTheirCluster(t *testing.T) {
-	req := call.Call{Kind: call.Read, Consistency: call.Consistency{After: "0a-7"}}
-	for name, c := range map[string]struct {
-		cluster   string
-		effect    Effect
-		isExcused bool
-	}{
-		"a recovered cluster":             {"b", Disruption, true},
-		"the same cluster":                {"a", MajorityLoss, false},
-		"another cluster without a cause": {"b", Restart, false},
-	} {
-		var h history
-		h.add("a", 1, 2, req, call.Result{Outcome: call.Rejected, Error: imdgo.ErrInvalid.Error()})
-		inCluster(c.cluster, h[0])
-		v := checkErrors(runAfter(c.effect), h)
-		if (v == nil) != c.isExcused {
-			t.Errorf("%s: got violation %v, want an excuse: %v", name, v, c.isExcused)
-		}
-	}
-}
-
 // A fault ends at 10 s, and the cluster has recovered at 20 s. A round trip takes 10 ms.
 func TestFailuresNeedACause(t *testing.T) {
 	const ms, sec = time.Millisecond, time.Second

@@ -108,11 +108,8 @@ func (w *streams) read(c *Client) {
 			req.Staleness = stalenessBounds[c.IntN(len(stalenessBounds))]
 		case 5, 6: // a session moves to another node
 			c.Do(node, req)
-			if bookmark := c.Do(node, call.Call{Kind: call.Bookmark}); bookmark != nil {
-				req.After = bookmark.Result.Bookmark
-				c.Do(c.AnyNode(), req)
-			}
-			continue
+			node = c.AnyNode()
+			req.Linearizable = true
 		case 7:
 			req.Kind = call.Snapshot
 			req.Keys = nil
@@ -171,18 +168,13 @@ func (f *lowerBound) raise(n int64, by *Event) {
 // streamBounds holds the lower bounds for reads of one stream at one time.
 type streamBounds struct {
 	anywhere     lowerBound                 // for linearizable reads: the highest value seen on any node
-	byProcess    map[process]*lowerBound    // for snapshots and bookmarks: the highest value seen on each process
+	byProcess    map[process]*lowerBound    // for snapshots: the highest value seen on each process
 	byProcessKey map[processKey]*lowerBound // for local reads: the highest value of each key seen on each process
 }
 
 type processKey struct {
 	process
 	key string
-}
-
-type bookmarkStream struct {
-	bookmark string
-	stream
 }
 
 // Check implements [Workload].
@@ -197,20 +189,11 @@ func (w *streams) Check(_ *Run, calls []*Event) *Violation {
 		}
 		return f
 	}
-	bookmarks := map[bookmarkStream]lowerBound{}
 	required := map[*Event]map[stream]lowerBound{}
 	var found *Violation
 	chronological(calls, func(e *Event) {
-		switch e.Call.Kind {
-		case call.Read, call.Snapshot:
-			required[e] = requirements(e, histories, boundsOf, bookmarks)
-		case call.Bookmark: // the result is already known, because the history is complete
-			for s, f := range bounds {
-				key := bookmarkStream{e.Result.Bookmark, s}
-				if seen := f.byProcess[e.process()]; seen != nil && seen.value > bookmarks[key].value {
-					bookmarks[key] = *seen
-				}
-			}
+		if e.Call.Kind == call.Read || e.Call.Kind == call.Snapshot {
+			required[e] = requirements(e, histories, boundsOf)
 		}
 	}, func(e *Event) {
 		if found != nil || e.Result.Outcome > call.Absent {
@@ -295,8 +278,8 @@ func historiesOf(calls []*Event) map[stream]*streamHistory {
 }
 
 // requirements returns the lower bound of each stream that a read covers.
-func requirements(e *Event, histories map[stream]*streamHistory, boundsOf func(stream) *streamBounds,
-	bookmarks map[bookmarkStream]lowerBound) map[stream]lowerBound {
+func requirements(e *Event, histories map[stream]*streamHistory,
+	boundsOf func(stream) *streamBounds) map[stream]lowerBound {
 	all := map[stream]lowerBound{}
 	require := func(s stream, key string) {
 		h := histories[s]
@@ -311,8 +294,6 @@ func requirements(e *Event, histories map[stream]*streamHistory, boundsOf func(s
 				func(a ack, t time.Duration) int { return int(a.endTime - t) }); i > 0 {
 				all[s] = lowerBound{h.acks[i-1].value, h.writes[h.acks[i-1].value-1]}
 			}
-		case g.After != "":
-			all[s] = bookmarks[bookmarkStream{g.After, s}]
 		case key == "": // a local snapshot
 			if f := f.byProcess[e.process()]; f != nil {
 				all[s] = *f

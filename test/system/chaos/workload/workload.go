@@ -134,8 +134,6 @@ func (e *Event) String() string {
 		b.WriteString(" linearizable")
 	case g.Bounded:
 		fmt.Fprintf(&b, " at most %v old", g.Staleness)
-	case g.After != "":
-		fmt.Fprintf(&b, " after %s", g.After)
 	}
 	fmt.Fprintf(&b, " → %s", [...]string{"done", "absent", "rejected", "unknown"}[e.Result.Outcome])
 	switch {
@@ -145,8 +143,6 @@ func (e *Event) String() string {
 		fmt.Fprintf(&b, " in cluster %s, %+v", e.cluster(), e.Result.Member)
 	case e.Call.Kind == call.Gaps || e.Call.Kind == call.Snapshots:
 		fmt.Fprintf(&b, " %d", e.Result.Value)
-	case e.Call.Kind == call.Bookmark:
-		fmt.Fprintf(&b, " %s", e.Result.Bookmark)
 	case e.Call.Kind == call.Watch:
 		fmt.Fprintf(&b, " %d batches, mirror %v", len(e.Result.Batches), e.Result.Values)
 	case e.Call.Kind == call.Update || e.Call.Kind == call.Increment:

@@ -180,7 +180,7 @@ func (in *instance) use(t *testing.T, key string) {
 		"partitioned All": func() {
 			p.All(ctx)(func(imdgo.Item[string, string], error) bool { return true })
 		},
-		"Stats": func() { c.Stats(); c.StateHash(); _ = c.Readable(); _ = c.Bookmark().String() },
+		"Stats": func() { c.Stats(); c.StateHash(); _ = c.Readable() },
 		"management API": func() {
 			for _, path := range []string{"/", "/metrics", "/readyz", "/v1/members", "/v1/maps", "/v1/partitions",
 				"/v1/problems", "/v1/series", "/v1/maps/replicated/entries", "/v1/maps/partitioned/entries"} {
