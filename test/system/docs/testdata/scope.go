@@ -20,6 +20,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/test/system/docs/cachestore"
 )
 
 type (
@@ -95,6 +96,7 @@ var (
 	cache                  *imdgo.Cache
 	users, products, pages *imdgo.Map[string, User]
 	counters, prices       *imdgo.Map[string, int]
+	store                  *cachestore.Store
 	images                 *imdgo.PartitionedMap[string, []byte]
 	entry                  imdgo.Entry[User]
 	version                imdgo.Version

@@ -10,14 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	newcache "github.com/inelpandzic/imdgo/test/system/docs/cache-interface/after"
+	oldcache "github.com/inelpandzic/imdgo/test/system/docs/cache-interface/before"
+	"github.com/inelpandzic/imdgo/test/system/docs/cachestore"
 	newlogins "github.com/inelpandzic/imdgo/test/system/docs/go-cache/after"
 	newthumbnails "github.com/inelpandzic/imdgo/test/system/docs/groupcache/after"
-	"github.com/inelpandzic/imdgo/test/system/docs/pb"
 	newcarts "github.com/inelpandzic/imdgo/test/system/docs/redis/after"
 	newprofiles "github.com/inelpandzic/imdgo/test/system/docs/ristretto-otter/after"
 	oldprofiles "github.com/inelpandzic/imdgo/test/system/docs/ristretto-otter/before"
@@ -155,49 +154,20 @@ func TestCarts(t *testing.T) {
 	})
 }
 
-func TestCacheInterface(t *testing.T) {
-	type user struct{ Name string }
-	start := func(c *imdgo.Cache) (newcache.Cache, error) {
-		return newcache.NewCache[*user](c, "users", imdgo.TTL(time.Hour))
-	}
-	instances(t, start, func(t *testing.T, a, b newcache.Cache) {
-		get := func(c newcache.Cache) string {
-			value, found := c.Get(ctx, "ada")
-			if !found {
-				return fmt.Sprint(value)
+// Another instance changes a row and deletes its key, while a reader is still querying the old row.
+func TestOnlyGetOrLoadDropsTheRowOfASlowReader(t *testing.T) {
+	type helper func(context.Context, *cachestore.Store, string, func(context.Context) (string, error)) (string, error)
+	start := func(c *imdgo.Cache) (*cachestore.Store, error) { return cachestore.New(c, "cache") }
+	for wantRow, cached := range map[string]helper{"old": oldcache.Cached[string], "new": newcache.Cached[string]} {
+		instances(t, start, func(t *testing.T, a, b *cachestore.Store) {
+			read := func(s *cachestore.Store, row string) string {
+				return must(cached(ctx, s, "ada", func(context.Context) (string, error) { return row, nil }))
 			}
-			return value.(*user).Name
-		}
-		for name, change := range map[string]func(){
-			"Delete":              func() { b.Delete(ctx, "ada") },
-			"Clear":               func() { b.Clear(ctx) },
-			"Set after a commit":  func() { b.Set(ctx, "ada", &user{"new"}) },
-			"Set of another type": func() { b.Set(ctx, "ada", "new") },
-		} {
-			want(t, "before "+name, get(a), "<nil>")
-			change()
-			a.Set(ctx, "ada", &user{"old"})
-			want(t, "after "+name, get(a), "<nil>")
-			a.SetWithTTL(ctx, "ada", &user{"new"}, time.Second)
+			must(cached(ctx, a, "ada", func(context.Context) (string, error) { return "old", b.Delete(ctx, "ada") }))
 			settle()
-			want(t, "on the other instance", get(b), "new")
-			time.Sleep(2 * time.Second)
-		}
-	})
-}
-
-func TestCacheInterfaceCachesAMissingRow(t *testing.T) {
-	start := func(c *imdgo.Cache) (newcache.Cache, error) {
-		return newcache.NewCache[*pb.User](c, "users", imdgo.Codec(proto.Marshal, proto.Unmarshal))
+			want(t, "after the change", read(b, "new"), wantRow)
+			settle()
+			want(t, "on a hit", read(a, "queried again"), wantRow)
+		})
 	}
-	instances(t, start, func(t *testing.T, a, b newcache.Cache) {
-		for key, row := range map[string]*pb.User{"missing": nil, "empty": {}} {
-			a.Get(ctx, key)
-			a.Set(ctx, key, row)
-			settle()
-			value, found := b.Get(ctx, key)
-			want(t, key+" is found", found, true)
-			want(t, key+" is nil", value == any((*pb.User)(nil)), row == nil)
-		}
-	})
 }
