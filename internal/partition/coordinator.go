@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/placement"
@@ -127,6 +128,7 @@ func (c *coordinator) reconcile(ctx context.Context) time.Duration {
 		cv.setLimits(first)
 		return c.store(ctx, 0, first)
 	}
+	c.advanceClock(t, cv)
 	c.plan(ctx, t, cv)
 	c.rounds.finish(number, cv.describeMissing(t))
 	c.departures.update(number, cv)
@@ -155,6 +157,27 @@ func (c *coordinator) reconcile(ctx context.Context) time.Duration {
 		return demandInterval
 	}
 	return reconcileInterval
+}
+
+// maxPartitionAhead is how far, in nanoseconds, a partition's timestamps may be ahead of the cluster time.
+const maxPartitionAhead = int64(time.Second)
+
+// advanceClock advances the cluster time to that of a partition whose leader's clock has jumped ahead. Timestamps never
+// decrease, so that partition would otherwise reject all writes as too late for the length of the jump.
+func (c *coordinator) advanceClock(t *placementTable, cv *clusterView) {
+	metadata := c.member.Metadata()
+	for i, r := range t.Rows {
+		leader := cv.leader(i, r.Epoch)
+		if leader == "" || !metadata.ClockKnown() {
+			continue
+		}
+		timestamp := cv.replicas[leader][i].Timestamp
+		isAhead := timestamp > metadata.Clock().Now()+maxPartitionAhead
+		if isAhead && timestamp <= command.MaxTime/2 { // a wrong report must not exhaust the range of time
+			metadata.Clock().Correct(timestamp)
+			metadata.Proposer.RequestTimestamp()
+		}
+	}
 }
 
 // observe collects fresh reports from the healthy members and the required slow ones. It returns nil if

@@ -260,6 +260,7 @@ func (p *Partition) status() health.Replica {
 		Present:     r != nil || p.hasReplica.Load(),
 		Sealed:      p.sealedEpoch.Load() == current.Epoch,
 		IsLeader:    r != nil && r.IsLeader(),
+		Timestamp:   p.State.Clock(),
 		Entries:     account.Entries,
 		Used:        account.Used,
 		Pinned:      account.Pinned,

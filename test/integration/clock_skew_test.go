@@ -144,3 +144,33 @@ func TestRestartedLeaderPreservesTTLs(t *testing.T) {
 	}
 	t.Error("the restarted node was never elected")
 }
+
+// The leader of a partition logs a timestamp that is an hour ahead, and cannot take it back. All deadlines would have
+// passed in that partition for an hour, so the cluster must follow.
+func TestClockJumpOfPartitionLeaderStopsNoWrites(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		fast, other := c.Followers()[0], c.Followers()[1]
+		keys := manyKeys("k", 20)
+		write := func(n *imdgotest.Node) *imdgo.PartitionedMap[string, int] {
+			m := openPartitioned[int](t, n.Cache, "m", imdgo.TTL(5*time.Second))
+			for _, key := range keys {
+				ok(t, m.Set(ctx, key, 1))
+			}
+			return m
+		}
+		write(other)
+		c.Jump(fast.Name, time.Hour)
+		wantFasterThan(t, 2*time.Second, func() { write(other) })
+		write(fast)
+		write(c.Leader())
+
+		m := write(other)
+		for _, want := range []int{len(keys), 0} {
+			time.Sleep(3 * time.Second)
+			found, err := m.GetMany(ctx, keys...)
+			wantResults(t, result(len(found), err), result(want, nil))
+		}
+	})
+}

@@ -53,8 +53,9 @@ type Replica struct {
 	PreviousID placement.ProcessID `msgpack:"previousId"`
 	Retained   bool                `msgpack:"retained"` // the node retains its replica from that cluster
 	IsLeader   bool                `msgpack:"isLeader"`
-	Entries    int                 `msgpack:"entries"`  // number of cache entries
-	Evicting   bool                `msgpack:"evicting"` // the replica evicted entries within the last minute
+	Timestamp  int64               `msgpack:"timestamp"` // that of the last applied log entry
+	Entries    int                 `msgpack:"entries"`   // number of cache entries
+	Evicting   bool                `msgpack:"evicting"`  // the replica evicted entries within the last minute
 	// Sizes in bytes; see placement.Usage.
 	Used   int64 `msgpack:"used"`   // size of the cache entries
 	Pinned int64 `msgpack:"pinned"` // the part of Used that is never evicted
