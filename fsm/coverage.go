@@ -60,6 +60,11 @@ func (c *Coverage) CheckInOf(origin uint64) (CheckIn, bool) {
 	return c.CheckIns[i], true
 }
 
+// IsCheckedIn reports whether a process of the member with the given node ID is checked in.
+func (c *Coverage) IsCheckedIn(member string) bool {
+	return slices.ContainsFunc(c.CheckIns, func(in CheckIn) bool { return in.Member == member })
+}
+
 // Covered returns the time before which no invalidation of an entry that was stored at the given time is missing.
 func (c *Coverage) Covered(stored int64) int64 {
 	covered := c.Through

@@ -109,8 +109,8 @@ func (t *term) servingFollowers() (all []*follower) {
 // mayServe reports whether a member is checked in, or was until the leader gave it up. A removed member can be added
 // again under the same ID, and has then never stopped serving.
 func mayServe(c *fsm.Coverage, id transport.NodeID) bool {
-	isCheckedIn := slices.ContainsFunc(c.CheckIns, func(in fsm.CheckIn) bool { return in.Member == string(id) })
-	return isCheckedIn || slices.ContainsFunc(c.Gaps, func(g fsm.Gap) bool { return g.Process.Member == string(id) })
+	namesMember := func(g fsm.Gap) bool { return g.Process.Member == string(id) }
+	return c.IsCheckedIn(string(id)) || slices.ContainsFunc(c.Gaps, namesMember)
 }
 
 // dropRemoved stops waiting for former members, which receive no more entries.

@@ -70,12 +70,25 @@ func (s *Store) ensureServing(ctx context.Context) {
 	}
 }
 
+// awaitsCheckIn reports whether this node must check in before it is readable. One that has recovered its cluster, and
+// then reaches no leader, stays readable like any member that is cut off.
+func (s *Store) awaitsCheckIn() bool {
+	if s.checkIns == nil || s.checkIns.HasCheckedIn() {
+		return false
+	}
+	hasRecovered := s.node.IsServing() && s.checkIns.HasEverCheckedIn()
+	return !hasRecovered || s.node.Outage() == 0
+}
+
 // checkServing returns nil if Get finds the cluster's entries.
 func (s *Store) checkServing() error {
+	if err := s.node.Readiness.Readable(); err != nil {
+		return err
+	}
 	if !s.node.IsServing() {
 		return errNotCheckedIn
 	}
-	return s.node.Readiness.Readable()
+	return nil
 }
 
 // checkOut checks this process out. A failure loses nothing, so it is not an error of Close.

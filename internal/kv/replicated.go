@@ -85,7 +85,7 @@ func (m *Replicated) walkSnapshot(ctx context.Context, opts ReadOptions, visit f
 		m.Store.ensureServing(ctx)
 	}
 	resets := n.Reads.Resets()
-	if err := n.Readiness.Readable(); err != nil {
+	if err := m.Store.checkServing(); err != nil {
 		return fmt.Errorf("%w: %w", errs.ErrAborted, err)
 	}
 	now, _ := n.Time() // must precede View, which does not see expiries that are extended later

@@ -267,6 +267,9 @@ func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 	if u.panic != nil {
 		panic(u.panic)
 	}
+	if m.IsReplicated() { // an aborted update has read the entry, but written nothing
+		m.Store.ensureServing(ctx)
+	}
 	m.awaitMembers(ctx)
 	return u.changeErr, nil
 }

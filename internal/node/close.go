@@ -118,7 +118,9 @@ func (n *Node) hasQuorumExited(ctx context.Context) bool {
 	voters := m.Metadata().Servers().Voters()
 	running := 0
 	for _, id := range voters {
-		if id == m.Metadata().ID() || !m.Health.HasExited(ctx, id) {
+		// The address of a deleted pod drops packets, so only the check-out shows that it has closed.
+		hasClosed := n.Outage() != 0 && !n.Coverage().IsCheckedIn(string(id))
+		if id == m.Metadata().ID() || (!hasClosed && !m.Health.HasExited(ctx, id)) {
 			running++
 		}
 	}

@@ -82,4 +82,24 @@ func TestCloseDoesNotWaitInVain(t *testing.T) {
 			wantResults(t, result(log.count("check_out_failed")), "1")
 		})
 	})
+	t.Run("the same, if the others' addresses drop packets", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			c, _ := newLoggedCluster(t, imdgotest.WithDataDirs(t.TempDir()))
+			c.Stop("n2")
+			c.Stop("n3")
+			c.Isolate("n1")
+			wantFasterThan(t, 2*time.Second+brief, func() { c.Stop("n1") })
+		})
+	})
+}
+
+func TestShortTimeoutLeavesTimeToCheckOut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, log := newLoggedCluster(t, imdgotest.WithCacheOptions(imdgo.WithTimeout(50*time.Millisecond)))
+		leaving := c.Followers()[0].Name
+		c.Delay(c.Leader().Name, leaving, 100*time.Millisecond)
+		c.Stop(leaving)
+		atMost(t, "warnings", log.count("check_out_failed"), 0)
+	})
 }

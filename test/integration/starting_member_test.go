@@ -2,6 +2,8 @@ package integration
 
 import (
 	"context"
+	"errors"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -53,6 +55,13 @@ func (c *farCluster) checkReadsDuring(event func()) {
 		}
 		got, found := reader.Get("count")
 		check("Get", got, found)
+		got, found = maps.Collect(reader.All())["count"]
+		check("All", got, found)
+		for e, err := range reader.Snapshot(ctx) {
+			if err == nil && e.Key == "count" {
+				check("Snapshot", e.Value, true)
+			}
+		}
 		e, err := reader.GetEntry(ctx, "count")
 		check("GetEntry", e.Value, err == nil)
 		got, err = reader.GetOrLoad(ctx, "count", noRow)
@@ -162,6 +171,14 @@ func TestStartingMemberSeesItsOwnCalls(t *testing.T) {
 			_, err := m.GetEntry(ctx, "first", imdgo.Linearizable)
 			return err
 		},
+		"an aborted Update": func(m *imdgo.Map[string, int]) error {
+			aborted := errors.New("aborted")
+			_, err := m.Update(ctx, "first", func(int, bool) (int, error) { return 0, aborted })
+			if errors.Is(err, aborted) {
+				return nil
+			}
+			return err
+		},
 		"the start of a watch": func(m *imdgo.Map[string, int]) error {
 			for _, err := range m.Watch(ctx) {
 				return err
@@ -178,6 +195,26 @@ func TestStartingMemberSeesItsOwnCalls(t *testing.T) {
 			c.wantReaderAwaited()
 		})
 	}
+}
+
+// The survivor of a pair recovers, and loses its new peer before it can check in. Its service must stay up.
+func TestSurvivorWithoutCheckInIsReadableDuringOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDeployment(t, 2)
+		survivor := d.Node(pod(1)).Cache
+		ok(t, survivor.Set("k", "v"))
+		id := survivor.Stats().NodeID
+		d.Delay(pod(1), pod(2), 20*time.Millisecond)
+		d.Kill(pod(2))
+		d.Start(pod(2))
+		eventually(t, "the survivor recovers", func() bool { return survivor.Stats().NodeID != id })
+		d.Isolate(pod(2))
+		defer d.Heal()
+		time.Sleep(5 * time.Second)
+		ok(t, survivor.Readable())
+		wantGet(t, "k", "v", d.Node(pod(1)))
+	})
 }
 
 func TestStartingMemberDelaysNoCall(t *testing.T) {

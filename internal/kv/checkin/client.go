@@ -133,6 +133,9 @@ func (c *Client) untilNextInterval() time.Duration {
 // notice its crash, and invalidations wait for it.
 func (c *Client) HasCheckedIn() bool { return c.hasCheckedInAs(c.node.Process()) }
 
+// HasEverCheckedIn is like HasCheckedIn, but also counts the previous identities of this process.
+func (c *Client) HasEverCheckedIn() bool { return c.checkedIn.Load() != nil }
+
 func (c *Client) hasCheckedInAs(p command.Process) bool {
 	last := c.checkedIn.Load()
 	return last != nil && *last == p
