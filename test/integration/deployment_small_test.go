@@ -85,6 +85,41 @@ func TestOnlyPodRestartsEmpty(t *testing.T) {
 	})
 }
 
+func TestSuccessorOfTheOnlyPodBecomesReady(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, isMachineLost := range []bool{false, true} {
+		forEachPod(t, manifest{replicas: 1, quorum: 1}, func(d *kubeDeployment, pod int) {
+			p := d.live()[pod]
+			d.kill(p)
+			if isMachineLost {
+				d.network.Isolate(p.ip)
+				d.terminate(p)
+			}
+			d.create()
+			d.awaitReady(1, 2*listingPause)
+		})
+	}
+}
+
+// The pod of a broken release has become a voter, and has exited. It must not turn one crash into that of a majority.
+func TestPairSurvivesCrashBesideExitedPod(t *testing.T) {
+	t.Parallel()
+	for name, lifetime := range map[string]time.Duration{"unlisted": 6 * time.Second, "listed": listingPause} {
+		t.Run(name, func(t *testing.T) {
+			forEachPod(t, manifest{replicas: 2, quorum: 2}, func(d *kubeDeployment, pod int) {
+				p := d.create()
+				d.locked(func() { p.broken = true })
+				time.Sleep(lifetime)
+				d.kill(p)
+				time.Sleep(5 * time.Second)
+				d.crash(d.live()[pod])
+				d.wantHealed(recoveryPause)
+			})
+		})
+	}
+}
+
 func TestDeletingThePodOfALostMachineHeals(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()

@@ -141,7 +141,7 @@ func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
 		needsAllAlive := countLiveVoters(members) <= Majority(voters)
 		isSurplus := voters > p.MinVoters && (isEven || (needsAllAlive && dead.Exited))
 		// Otherwise the next crash in a pair would be that of a majority.
-		wasThirdOfPair := voters == MinFaultTolerant && dead.Exited && !dead.MayVote
+		wasThirdOfPair := voters == MinFaultTolerant && dead.Exited
 		return dead, isSurplus || wasThirdOfPair
 	}
 	return dead, isEven && seeds >= max(p.Seeds, MinFaultTolerant)

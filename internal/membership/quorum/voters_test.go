@@ -118,7 +118,7 @@ func TestUnlistedMembersKeepThreeVotersAlive(t *testing.T) {
 		"aVE bVE cV dV eV":    "-a -b",
 		"aV bV xVEU":          "-x",
 		"aV bV xVDU":          "",
-		"aV bV cVE":           "",
+		"aV bV cVE":           "-c",
 	} {
 		if got := strings.Join(settle(t, policy, parseMembers(members)), " "); got != want {
 			t.Errorf("%s: the changes are %q, want %q", members, got, want)
