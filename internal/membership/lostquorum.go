@@ -31,8 +31,9 @@ func (l *LostQuorum) IDs() (ids []string) {
 	return ids
 }
 
-// healingTime is how long a cluster may take to recover by itself from a crash of half of its voters, if DNS lags.
-const healingTime = time.Minute
+// healingTime is how long a cluster may take to recover by itself once it has lost half of its voters: the time in
+// which DNS and the seeds forget a deleted pod, and the wait for silent nodes.
+const healingTime = 3 * time.Minute
 
 // MayNeedRecover reports whether to tell an operator about Recover, which splits the cluster if the missing voters are
 // running. If they are a majority, that is urgent, because their restart can empty the cache.

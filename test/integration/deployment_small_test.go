@@ -343,11 +343,12 @@ func TestCrashOfOneOfTwoPodsLogsEachFactOnce(t *testing.T) {
 }
 
 func TestPairThatDoesNotHealAdvisesRecover(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newDeployment(t, 2)
 		d.Kill(pod(2))
-		time.Sleep(time.Minute + recoveryPause)
+		time.Sleep(3*time.Minute + recoveryPause)
 		wantProblem(t, d.Node(pod(1)), "quorum_lost", "call Recover")
 		wantNotReady(t, d.Node(pod(1)), "call Recover", "requires 2 seeds")
 	})

@@ -95,8 +95,9 @@ func (m *Machine) searchTargets() []string {
 func (m *Machine) reportSearch(s *survey) {
 	isOverdue := m.since(m.started) >= warningDelay
 	if m.search.survivor == "" {
-		text := m.describeSearch(s) + "; start the missing nodes, or check WithMembers and WithBootstrapQuorum"
-		m.emit(Searching{Text: text, Overdue: isOverdue})
+		text := m.describeSearch(s) + "; start any missing nodes, or check WithMembers and WithBootstrapQuorum"
+		isHealing := m.since(m.search.survivorSeen) < warningDelay
+		m.emit(Searching{Text: text, Overdue: isOverdue && !isHealing})
 		return
 	}
 	text := fmt.Sprintf("waiting for the cluster of %s to elect a leader or to recover: see that node's log",
