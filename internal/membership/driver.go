@@ -52,7 +52,7 @@ type driver struct {
 	clock    *clocksync.Syncer
 	detector *failover.Detector
 
-	forced         chan chan error // passes an operator's recovery to run, which sends back the result
+	forced         chan chan error // passes an operator's recovery to run, which sends back any objection
 	addressChecked atomic.Bool     // the first check for a duplicate address has completed
 
 	// bootstrapProtocol is the highest protocol version that all initial members support. It is 0 unless this
@@ -67,18 +67,20 @@ type driver struct {
 	searchStatus, rejection atomic.Pointer[string] // see [Member.SearchStatus] and [Member.Rejection]
 	lostQuorum              atomic.Pointer[LostQuorum]
 
+	recovery        *Recovery // set once the machine has decided to recover
 	warnedNoDataDir string    // the members that queryLeader last warned about
 	warnedSearch    time.Time // when reportSearch last warned
 	rejections      int       // the number of permanent rejections since the last granted join
 }
 
-// run performs rounds until ctx is done or the incarnation must stop. wake starts a round early.
+// run performs rounds until ctx is done or the incarnation must stop. It returns nil once d.recovery is set. wake
+// starts a round early.
 func (d *driver) run(ctx context.Context, wake <-chan struct{}) error {
 	for {
 		_, err := d.round(ctx, lifecycle.Tick{Rival: load(d.peers.rival.Swap(nil))})
 		if errors.Is(err, errEnter) {
 			d.logEnterFailure(err)
-		} else if err != nil {
+		} else if err != nil || d.recovery != nil {
 			return err
 		}
 		interval := d.status().TickInterval
@@ -95,7 +97,7 @@ func (d *driver) run(ctx context.Context, wake <-chan struct{}) error {
 		case result := <-d.forced:
 			reply, err := d.round(ctx, lifecycle.ForceRecovery{})
 			result <- cmp.Or(err, reply.Err)
-			if err != nil {
+			if err != nil || d.recovery != nil {
 				return err
 			}
 		}
@@ -241,7 +243,7 @@ func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Eve
 	case lifecycle.Restart:
 		return nil, a.Reason
 	case lifecycle.Recover:
-		return nil, newRecovery(a)
+		d.recovery = newRecovery(a)
 	case lifecycle.Searching:
 		d.reportSearch(a)
 	case lifecycle.Warn:

@@ -2,7 +2,6 @@ package membership
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -11,13 +10,12 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// A Recovery is the error with which [Member.Run] tells the node to start a new cluster from its data.
+// A Recovery describes the new cluster that a node must start from its data; see [Member.Run].
 type Recovery struct {
 	Identity  *group.Identity
 	Voters    group.Servers      // the initial configuration, including non-voters
 	Survivors []transport.NodeID // this node and the members that consented
 	Protocol  uint8              // the version at which the new cluster must start
-	Result    chan error         // receives the outcome from the caller of Run; buffered
 }
 
 func newRecovery(r lifecycle.Recover) *Recovery {
@@ -28,12 +26,11 @@ func newRecovery(r lifecycle.Recover) *Recovery {
 		Voters:    group.NewServers(r.Voters, r.NonVoters),
 		Survivors: r.Survivors,
 		Protocol:  r.Protocol,
-		Result:    make(chan error, 1),
 	}
 }
 
-// Error implements error.
-func (*Recovery) Error() string { return "node is recovering without the missing voters" }
+// FinishRecovery reports the outcome of the recovery that [Member.Run] has returned.
+func (m *Member) FinishRecovery(err error) { m.recovered <- err }
 
 // Recover makes this node recover without the unresponsive voters, unless a member objects. It returns once the
 // new cluster has started. If ctx is done before, the recovery may continue.
@@ -51,12 +48,11 @@ func (m *Member) Recover(ctx context.Context) error {
 	}
 	select {
 	case err := <-result:
-		recovery := new(Recovery)
-		if !errors.As(err, &recovery) {
+		if err != nil {
 			return fmt.Errorf("%w: %w", errs.ErrRejected, err)
 		}
 		select {
-		case err := <-recovery.Result:
+		case err := <-m.recovered:
 			return err
 		case <-ctx.Done():
 		}
