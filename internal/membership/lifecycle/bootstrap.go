@@ -175,13 +175,18 @@ func (s *search) survivorMayRecover(now time.Time) bool {
 }
 
 func (m *Machine) trackSurvivor(s *survey) {
-	i := slices.IndexFunc(s.Responses, func(r Response) bool { return r.Outcome == Restarting })
 	if m.search.survivor != "" {
 		m.search.survivorSeen = m.now
-	} else if i < 0 {
+		return
+	}
+	i := slices.IndexFunc(s.Responses, func(r Response) bool { return r.Outcome == Restarting })
+	if i < 0 {
 		m.search.restartingSince = time.Time{}
-	} else if !runTimer(m.now, &m.search.restartingSince, recoveryTimeout) &&
-		(m.cfg.Durable || m.since(m.search.survivorSeen) < maxRestartGap) {
+		return
+	}
+	startTimer(&m.search.restartingSince, m.now)
+	mayBeSurvivor := m.cfg.Durable || m.since(m.search.survivorSeen) < maxRestartGap
+	if mayBeSurvivor && m.since(m.search.restartingSince) < recoveryTimeout {
 		m.search.survivorSeen = m.now // it may be writing its data to disk
 		m.contacts.add(m.now, s.Responses[i].Addr)
 	}

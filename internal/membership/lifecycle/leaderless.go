@@ -19,7 +19,8 @@ const (
 func (m *Machine) stepLeaderless(e Event) {
 	switch e := e.(type) {
 	case Tick:
-		if m.followRaft(e) || m.since(m.leaderlessSince) < leaderlessPollDelay {
+		changed := m.followRaft(e)
+		if changed || m.since(m.leaderlessSince) < leaderlessPollDelay {
 			return
 		}
 		also := m.memberTargets()
@@ -38,8 +39,9 @@ func (m *Machine) stepLeaderless(e Event) {
 		}
 		m.emit(ReportQuorum{})
 		s := m.survey(&e)
+		wasReplaced := m.trackSuccessor(s)
 		switch {
-		case m.wasReplaced(s):
+		case wasReplaced:
 			m.restart(ErrReplaced)
 		case m.wasRemoved(s):
 			m.restart(errs.ErrRemoved)
@@ -63,38 +65,52 @@ func (m *Machine) judgeQuorum(s *survey) {
 			m.contacts.add(m.now, id.Name())
 		}
 	}
-	s.presumedLost = slices.Concat(s.exitedVoters(), s.deadVoters(keepingData))
-	deadlocked := s.isDeadlocked(voters)
-	if !deadlocked && safeDecision(s.countVoters(m.cluster, voters)) != quorum.Recover {
-		s.presumedLost = s.deadVoters(droppingData)
-	}
+	isDeadlocked := s.presumeLost(voters)
 	count := s.countVoters(m.cluster, voters)
-	doneWaiting := !m.awaitSilent(s, voters, safeDecision(count) != quorum.Wait)
-	other, hasOther := s.find(s.followsOtherLeader)
-	decision := count.Decide(doneWaiting)
-	mode := RecoverClean
-	if deadlocked || !s.hasCurrentSurvivor(voters) {
-		mode = RecoverNewestLog
-	}
-	switch {
+	awaitsSilent := m.awaitSilent(s, voters, safeDecision(count) != quorum.Wait)
+	switch decision := count.Decide(!awaitsSilent); {
 	case count.Unresponsive == 0 && s.isUncommitted(voters): // no surviving voter has received a log
 		m.abandon(s, voters)
-	case decision == quorum.Wait && !deadlocked:
-		if hasOther {
-			m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, "+
-				"which has no leader", other.ID.Name(), other.Cluster, m.cluster)
-		}
-	case hasOther && other.Leader.Incarnation() == m.nextPromise.to.Incarnation():
-		m.restart(ErrReplaced)
-	case hasOther, decision == quorum.Abandon, s.isEmpty(), s.hasYoungerCluster():
+	case decision == quorum.Wait && !isDeadlocked:
+		m.warnOfOtherCluster(s)
+	case s.any(s.followsOtherLeader):
+		m.yieldToOtherCluster(s, voters)
+	case decision == quorum.Abandon, s.isEmpty(), s.hasYoungerCluster():
 		m.abandon(s, voters)
-	case !m.local.HasState: // it waits for a node that can recover, because its restart would count as another loss
-		if !s.any(func(r Peer) bool { return s.canRecover(r, mode) && !m.local.LastLog.After(r.LastLog) }) {
-			m.abandon(s, voters)
-		}
-	case mode == RecoverNewestLog || m.isVoter():
+	case isDeadlocked || !s.hasCurrentSurvivor(voters):
+		m.recoverOrWait(s, voters, RecoverNewestLog)
+	default:
+		m.recoverOrWait(s, voters, RecoverClean)
+	}
+}
+
+func (m *Machine) warnOfOtherCluster(s *survey) {
+	if other, ok := s.find(s.followsOtherLeader); ok {
+		m.warnf("split_brain", "%s belongs to another cluster, %v, but this node belongs to %v, "+
+			"which has no leader", other.ID.Name(), other.Cluster, m.cluster)
+	}
+}
+
+// yieldToOtherCluster restarts this node, so that it joins the cluster that has a leader.
+func (m *Machine) yieldToOtherCluster(s *survey, voters []transport.NodeID) {
+	other, _ := s.find(s.followsOtherLeader)
+	if other.Leader.Incarnation() == m.nextPromise.to.Incarnation() { // this node consented to that recovery
+		m.restart(ErrReplaced)
+		return
+	}
+	m.abandon(s, voters)
+}
+
+// recoverOrWait starts a recovery, or leaves it to a node that is better suited.
+func (m *Machine) recoverOrWait(s *survey, voters []transport.NodeID, mode RecoveryMode) {
+	canRecover := func(r Peer) bool { return s.canRecover(r, mode) && !m.local.LastLog.After(r.LastLog) }
+	switch {
+	case !m.local.HasState && s.any(canRecover): // a restart of this node would count as another loss
+	case !m.local.HasState:
+		m.abandon(s, voters)
+	case mode == RecoverClean && !m.isVoter(): // a surviving voter recovers
+	default:
 		m.considerRecovery(s, voters, mode)
-	default: // a surviving voter recovers
 	}
 }
 
@@ -162,8 +178,9 @@ func (m *Machine) abandon(s *survey, voters []transport.NodeID) {
 		"without their data or are presumed dead", m.cluster, crashed, len(voters), voters)))
 }
 
-// wasReplaced reports whether another cluster was recovered from this node's, which has had no leader since.
-func (m *Machine) wasReplaced(s *survey) bool {
+// trackSuccessor remembers a member of any cluster that was recovered from this node's. It reports whether there is
+// one, and this node's cluster has had no leader since.
+func (m *Machine) trackSuccessor(s *survey) (wasReplaced bool) {
 	successor, ok := s.find(func(r Peer) bool {
 		return r.Cluster != 0 && r.Cluster != m.cluster && slices.Contains(r.Replaced, m.cluster) &&
 			!slices.Contains(m.local.SplitBrain, r.Cluster)

@@ -287,12 +287,11 @@ func (m *Machine) enter(cluster transport.ClusterID, reason string) {
 	m.become(Joining, reason)
 }
 
-// runTimer starts the timer *start if it is zero, and reports whether it has run for d.
-func runTimer(now time.Time, start *time.Time, d time.Duration) bool {
+// startTimer sets *start to now, unless it is set already.
+func startTimer(start *time.Time, now time.Time) {
 	if start.IsZero() {
 		*start = now
 	}
-	return now.Sub(*start) >= d
 }
 
 func (m *Machine) survey(p *Polled) *survey {

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 const (
@@ -45,7 +44,8 @@ func (m *Machine) stepResuming(e Event) {
 		m.poll(names(m.local.Members)...)
 	case Polled:
 		m.inSeeds = e.FoundSelf
-		if m.wasReplaced(m.survey(&e)) {
+		wasReplaced := m.trackSuccessor(m.survey(&e))
+		if wasReplaced {
 			m.restart(ErrReplaced)
 		} else {
 			m.resume()
@@ -105,13 +105,15 @@ func (m *Machine) join(member Peer) {
 func (m *Machine) stepJoining(e Event) {
 	switch e := e.(type) {
 	case Tick:
-		if !m.followRaft(e) && min(m.since(m.leaderlessSince), m.since(m.role.lastJoin)) >= joinRetryInterval {
+		changed := m.followRaft(e)
+		if !changed && min(m.since(m.leaderlessSince), m.since(m.role.lastJoin)) >= joinRetryInterval {
 			m.poll(append(m.searchTargets(), names(m.local.Members)...)...)
 		}
 	case Polled:
 		s := m.survey(&e)
 		hasMoved := m.cfg.Address != m.cfg.Self.Name()
 		madeProgress := m.local.Leader != "" || m.isMember() // Raft did, during the poll
+		hasSilentMember := slices.ContainsFunc(names(m.local.Members), s.isSilent)
 		switch r, ok := s.find(s.followsOwnLeader); {
 		case hasMoved && !madeProgress && m.wasRemoved(s):
 			m.restart(errs.ErrRemoved) // under its old name, it would replace the node that now has that address
@@ -122,13 +124,13 @@ func (m *Machine) stepJoining(e Event) {
 			// A restart would count as the loss of a voter, and could make that member drop its data.
 			m.role.awaited = len(m.local.Voters) > 0
 		case m.promise.isHeld():
-			if m.promise.check(s, thisIncarnation) != promiseBinding {
+			status := m.promise.check(s)
+			if status != promiseBinding {
 				m.restart(fmt.Errorf("bootstrapper %s exited or gave up before bootstrap completed",
 					m.promise.to.Name()))
 			}
 		case m.since(m.leaderlessSince) <= joinTimeout:
-		case m.local.PendingChange > 0 && !s.any(s.followsOtherLeader) &&
-			slices.ContainsFunc(m.local.Members, func(id transport.NodeID) bool { return s.isSilent(id.Name()) }):
+		case m.local.PendingChange > 0 && !s.any(s.followsOtherLeader) && hasSilentMember:
 			m.role.awaited = true // the silent member may lack the removal, and need this node
 		default:
 			m.restart(errors.New("timed out joining cluster"))
@@ -139,8 +141,11 @@ func (m *Machine) stepJoining(e Event) {
 // stepFollowing is the step function of CatchingUp and Active, also on the leader itself.
 func (m *Machine) stepFollowing(e Event) {
 	leader := m.local.Leader
-	if t, ok := e.(Tick); ok && m.followRaft(t) {
-		return
+	if t, ok := e.(Tick); ok {
+		changed := m.followRaft(t)
+		if changed {
+			return
+		}
 	}
 	if leader == "" {
 		return // if the leader was lost during the round, the next tick follows immediately
@@ -201,7 +206,11 @@ func (m *Machine) advanceRole(clockKnown bool) {
 	default:
 		// Only seeds vote and count toward a recovery, and DNS may list this node late, or under another name.
 		m.inSeeds = m.inSeeds || slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name())
-		if m.cfg.Dynamic && !m.inSeeds && runTimer(m.now, &m.role.lastSelfLookup, selfLookupInterval) {
+		isUnlisted := m.cfg.Dynamic && !m.inSeeds
+		if isUnlisted {
+			startTimer(&m.role.lastSelfLookup, m.now)
+		}
+		if isUnlisted && m.since(m.role.lastSelfLookup) >= selfLookupInterval {
 			m.role.lastSelfLookup = m.now
 			m.poll()
 		} else {

@@ -106,14 +106,13 @@ type promiseStatus uint8
 
 const (
 	promiseBinding  promiseStatus = iota
-	promiseReleased               // the attempt was aborted, or has succeeded without this node's vote
+	promiseReleased               // the attempt was aborted
+	promiseUnused                 // the attempt has succeeded without this incarnation's vote
 	promiseVoid                   // the bootstrapper is gone, and may have started a cluster before
 )
 
-const thisIncarnation, nextIncarnation = true, false // the values of bindsThisIncarnation
-
 // check returns the status of a held promise, and updates its timers.
-func (p *promise) check(s *survey, bindsThisIncarnation bool) promiseStatus {
+func (p *promise) check(s *survey) promiseStatus {
 	r := s.at(p.to.Name())
 	if r.Outcome != Refused {
 		p.refusedSince = time.Time{}
@@ -128,13 +127,17 @@ func (p *promise) check(s *survey, bindsThisIncarnation bool) promiseStatus {
 	case p.unconfirmed || isRecovering:
 		return promiseBinding // the poll may predate the promise, or the recovery is still under way
 	case r.Outcome != Responded || r.ID.Incarnation() != p.to.Incarnation():
+		startTimer(&p.silentSince, s.now)
+		if r.Outcome == Refused {
+			startTimer(&p.refusedSince, s.now)
+		}
 		if p.isBootstrapperGone(s) {
 			return promiseVoid
 		}
 	case r.LastAttempt > p.attempt:
 		return promiseReleased
-	case bindsThisIncarnation && len(r.Voters) > 0 && !slices.Contains(r.Voters, s.cfg.Self):
-		return promiseReleased // its cluster does not count on this node's vote
+	case len(r.Voters) > 0 && !slices.Contains(r.Voters, s.cfg.Self):
+		return promiseUnused
 	}
 	return promiseBinding
 }
@@ -142,8 +145,8 @@ func (p *promise) check(s *survey, bindsThisIncarnation bool) promiseStatus {
 // isBootstrapperGone reports whether to give up on a bootstrapper that does not respond as itself.
 func (p *promise) isBootstrapperGone(s *survey) bool {
 	o := s.at(p.to.Name()).Outcome
-	hasExited := o == Responded || (o == Refused && runTimer(s.now, &p.refusedSince, refusedTimeout))
-	if runTimer(s.now, &p.silentSince, silenceTimeout) {
+	hasExited := o == Responded || (o == Refused && s.now.Sub(p.refusedSince) >= refusedTimeout)
+	if s.now.Sub(p.silentSince) >= silenceTimeout {
 		return hasExited || p.silenceIsConclusive(s)
 	}
 	// Its cluster may still need this node's vote: on a silent peer, or once it returns with its data directory.
@@ -163,10 +166,11 @@ func (p *promise) silenceIsConclusive(s *survey) bool {
 // voter, although it will never vote there. The node must then restart, so that the cluster can tell.
 func (m *Machine) reviewPromise(s *survey) error {
 	if m.state == Promised {
-		switch m.promise.check(s, thisIncarnation) {
+		status := m.promise.check(s)
+		switch status {
 		case promiseVoid:
 			return fmt.Errorf("bootstrapper %s exited after this node agreed to bootstrap with it", m.promise.to.Name())
-		case promiseReleased:
+		case promiseReleased, promiseUnused:
 			m.dropPromise()
 		case promiseBinding:
 		}
@@ -174,7 +178,8 @@ func (m *Machine) reviewPromise(s *survey) error {
 	if r, ok := s.find(func(r Peer) bool { return slices.Contains(r.Ignored, m.cfg.Self.Incarnation()) }); ok {
 		return fmt.Errorf("%s excluded this node from bootstrap because this node did not respond", r.ID.Name())
 	}
-	if m.updateIgnored(s) {
+	isVoid := m.updateIgnored(s)
+	if isVoid {
 		return fmt.Errorf("bootstrapper %s is unresponsive, and all other seeds have excluded it", m.promise.to.Name())
 	}
 	if r, ok := s.find(s.awaitsVote); ok && r.ID.Incarnation() != m.promise.to.Incarnation() {

@@ -57,13 +57,13 @@ func (m *Machine) considerRecovery(s *survey, voters []transport.NodeID, mode Re
 	if m.hasConsented() {
 		return
 	}
-	if m.nextPromise.isHeld() && m.nextPromise.check(s, nextIncarnation) == promiseBinding {
-		return
+	if m.nextPromise.isHeld() {
+		status := m.nextPromise.check(s)
+		if status == promiseBinding || status == promiseUnused { // it is the next incarnation that would vote
+			return
+		}
 	}
-	required := slices.DeleteFunc(slices.Clone(voters), func(id transport.NodeID) bool {
-		c := s.countVoters(m.cluster, []transport.NodeID{id})
-		return c.Lost+c.Unresponsive > 0
-	})
+	required := slices.DeleteFunc(slices.Clone(voters), func(id transport.NodeID) bool { return !s.isAlive(id) })
 	newer := s.peers(func(r Peer) bool { return r.Cluster == m.cluster && r.LastLog.After(m.local.LastLog) })
 	required = append(required, idsOf(newer)...)
 	m.attempt = attempt{
@@ -186,8 +186,8 @@ func (m *Machine) handleConsents(e Consents) error {
 func (m *Machine) finishRecovery(members []Peer) error {
 	a := &m.attempt
 	participants := slices.Concat(members, a.consenters)
-	if (!m.cfg.AnyMayVote && !m.seeds().hasQuorum(participants, slices.Concat(a.consenters, a.candidates))) ||
-		!m.seeds().isListedMajority(participants, a.listing) {
+	hasQuorum := m.cfg.AnyMayVote || m.seeds().hasQuorum(participants, slices.Concat(a.consenters, a.candidates))
+	if !hasQuorum || !m.seeds().isListedMajority(participants, a.listing) {
 		return errors.New("too few seeds are reachable for a recovery")
 	}
 	for i, r := range a.consenters {

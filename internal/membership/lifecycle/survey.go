@@ -18,7 +18,7 @@ type survey struct {
 	cluster transport.ClusterID // this node's, or 0
 	local   Observed
 
-	presumedLost []transport.NodeID // see [Machine.judgeQuorum]
+	presumedLost []transport.NodeID // see [survey.presumeLost]
 }
 
 // peers returns the other nodes that responded and match, each once.
@@ -157,15 +157,33 @@ func (s *survey) isDeadlocked(voters []transport.NodeID) bool {
 }
 
 // canElect reports whether this node or a responding member would win an election among the nodes that respond.
-func (s *survey) canElect() bool {
-	wins := func(r Peer) bool {
-		c := s.countVoters(s.cluster, slices.DeleteFunc(slices.Clone(r.Voters), func(id transport.NodeID) bool {
-			return (id == s.cfg.Self && s.local.LastLog.After(r.LastLog)) || s.at(id.Name()).LastLog.After(r.LastLog)
-		}))
-		return r.Cluster == s.cluster && slices.Contains(r.Voters, r.ID) &&
-			c.All-c.Lost-c.Unresponsive >= quorum.Majority(len(r.Voters))
+func (s *survey) canElect() bool { return s.wouldWin(s.self()) || s.any(s.wouldWin) }
+
+func (s *survey) wouldWin(candidate Peer) bool {
+	if candidate.Cluster != s.cluster || !slices.Contains(candidate.Voters, candidate.ID) {
+		return false
 	}
-	return wins(s.self()) || s.any(wins)
+	votes := 0
+	for _, id := range candidate.Voters {
+		if s.wouldVote(id, candidate) {
+			votes++
+		}
+	}
+	return votes >= quorum.Majority(len(candidate.Voters))
+}
+
+// wouldVote reports whether a voter responds, and has no newer log than the candidate.
+func (s *survey) wouldVote(voter transport.NodeID, candidate Peer) bool {
+	if voter == s.cfg.Self && s.local.LastLog.After(candidate.LastLog) {
+		return false
+	}
+	return s.isAlive(voter) && !s.at(voter.Name()).LastLog.After(candidate.LastLog)
+}
+
+// isAlive reports whether a voter of this node's cluster is neither lost nor unresponsive.
+func (s *survey) isAlive(voter transport.NodeID) bool {
+	responds := voter == s.cfg.Self || s.at(voter.Name()).Outcome == Responded
+	return responds && !s.isLost(s.cluster, voter)
 }
 
 // self describes this node's log as a poll would.
@@ -241,34 +259,65 @@ func (s *survey) exitedVoters() (exited []transport.NodeID) {
 	return exited
 }
 
-const keepingData, droppingData = true, false // the values of lossless
-
-// deadVoters returns the voters that count as lost after DeadTimeout, although no successor has responded. Without
-// that, the survivors would wait forever for a voter that never returns to its address.
+// presumeLost decides which voters count as lost, although no successor has responded. Without that, the survivors
+// would wait forever for a voter that never returns to its address. It reports whether the others are deadlocked.
 //
-// A voter is presumed lost unless it could still be part of a quorum behind a network partition, or return with
-// data that the survivors are about to drop. lossless selects the weaker conditions that suffice if the responding
-// voters hold all acknowledged writes, so that the silent ones are no majority.
-func (s *survey) deadVoters(lossless bool) (dead []transport.NodeID) {
-	if s.cfg.DeadTimeout == 0 || (s.cfg.Durable && !lossless) {
+// Weaker evidence suffices if the responding voters hold all acknowledged writes, because the silent ones are then no
+// majority.
+func (s *survey) presumeLost(voters []transport.NodeID) (isDeadlocked bool) {
+	s.presumedLost = slices.Concat(s.exitedVoters(), s.deadVoters(s.isDispensable))
+	if s.isDeadlocked(voters) {
+		return true
+	}
+	if safeDecision(s.countVoters(s.cluster, voters)) != quorum.Recover {
+		s.presumedLost = s.deadVoters(s.isGone)
+	}
+	return false
+}
+
+// deadVoters returns the voters that match, and have been silent for DeadTimeout.
+func (s *survey) deadVoters(match func(VoterHealth) bool) (dead []transport.NodeID) {
+	if s.cfg.DeadTimeout == 0 {
 		return nil
 	}
-	isSeed := func(v VoterHealth) bool { return slices.Contains(s.local.SeedAddrs, v.Addr) }
-	// While the seeds are being changed, each half of the cluster may be a quorum of its own list.
-	seedsChanging := slices.ContainsFunc(s.Voters, func(v VoterHealth) bool { return !isSeed(v) })
 	for _, v := range s.Voters {
-		r := s.at(v.Addr)
-		lost := r.Outcome == Taken || (r.ID.Incarnation() != 0 && r.ID.Incarnation() != v.ID.Incarnation())
-		if !lost && isSeed(v) { // a seed is expected to return
-			lost = lossless && s.cfg.silentSeedsAreLost && (r.Outcome == Refused || !seedsChanging)
-		} else if !lost {
-			lost = lossless || r.Outcome == Refused || !s.cfg.AnyMayVote
-		}
-		if lost && v.Silence > s.cfg.DeadTimeout {
+		if v.Silence > s.cfg.DeadTimeout && match(v) {
 			dead = append(dead, v.ID)
 		}
 	}
 	return dead
+}
+
+// isDispensable reports whether survivors that hold all acknowledged writes may continue without a silent voter.
+func (s *survey) isDispensable(v VoterHealth) bool {
+	if s.hasLostAddress(v) || s.isNonSeed(v) {
+		return true
+	}
+	// While the seeds are being changed, each half of the cluster may be a quorum of its own list.
+	seedsChanging := slices.ContainsFunc(s.Voters, s.isNonSeed)
+	return s.cfg.silentSeedsAreLost && (s.at(v.Addr).Outcome == Refused || !seedsChanging)
+}
+
+// isGone reports whether the survivors may drop their data for lack of a silent voter.
+func (s *survey) isGone(v VoterHealth) bool {
+	switch {
+	case s.cfg.Durable: // it may return with the data
+		return false
+	case s.hasLostAddress(v):
+		return true
+	case !s.isNonSeed(v): // a seed is expected to return
+		return false
+	default: // if any node may vote, it may be part of a quorum behind a network partition
+		return s.at(v.Addr).Outcome == Refused || !s.cfg.AnyMayVote
+	}
+}
+
+func (s *survey) isNonSeed(v VoterHealth) bool { return !slices.Contains(s.local.SeedAddrs, v.Addr) }
+
+// hasLostAddress reports whether another process has the address of a voter.
+func (s *survey) hasLostAddress(v VoterHealth) bool {
+	r := s.at(v.Addr)
+	return r.Outcome == Taken || (r.ID.Incarnation() != 0 && r.ID.Incarnation() != v.ID.Incarnation())
 }
 
 // isNeededBy reports whether r, a member of this node's cluster, counts on its vote, or may lack writes that it holds.
