@@ -112,8 +112,9 @@ func newConflict(name, format string, args ...any) Conflict {
 func (ps *peers) observeConflicts(subject string, found ...Conflict) {
 	ps.observations.set(subject, found)
 	for _, c := range found {
+		isNew := ps.cfg.Process.conflicts.add(c)
 		switch {
-		case !ps.cfg.Process.conflicts.add(c):
+		case !isNew:
 		case c.Name == "split_brain" && subject != whileLeaderless: // both clusters accept writes
 			ps.cfg.Log.Error(c.Text, "event", c.Name)
 		default:

@@ -61,7 +61,7 @@ func (l *leadership) promoteBest(ctx context.Context, node transport.NodeID) err
 // promote makes a member a voter, after confirming that a majority of the current voters responds. Without
 // that check, Raft could commit the change with a majority that includes the new voter. An old voter that
 // missed the change could then start a recovery based on the old configuration, without consulting the new
-// voter. See deadVoters in package lifecycle.
+// voter. See presumeLost in package lifecycle.
 func (l *leadership) promote(ctx context.Context, node transport.NodeID) error {
 	if !l.IsMember(node) {
 		return errNotMember
@@ -188,7 +188,9 @@ func (l *leadership) reconcileVoters(ctx context.Context) {
 	}
 	defer release()
 	for range 2 * l.cfg.MaxVoters {
-		if !l.changeVoter(ctx, l.policy.Voters.Next(l.reportedMembers())) {
+		change := l.policy.Voters.Next(l.reportedMembers())
+		changed := l.changeVoter(ctx, change)
+		if !changed {
 			return
 		}
 	}

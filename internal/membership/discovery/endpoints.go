@@ -105,8 +105,9 @@ func fallbackEndpoints(h Host, targets []target, ips []netip.Addr, listen, port 
 	var peers []netip.Addr
 	for _, t := range targets {
 		peers = append(peers, t.ips...)
-		if first, _, _ := strings.Cut(t.name, "."); h.Name != "" && first == strings.ToLower(h.Name) &&
-			!IsDynamic(t.seed) {
+		first, _, _ := strings.Cut(t.name, ".")
+		namesThisHost := h.Name != "" && first == strings.ToLower(h.Name)
+		if namesThisHost && !IsDynamic(t.seed) {
 			named = append(named, t)
 		}
 		if len(t.ips) == 0 || IsDynamic(t.seed) {
@@ -158,8 +159,8 @@ func (t target) ownName(ips []netip.Addr, h Host) string {
 	machine, _ := h.addresses() // on error, the IP address is a valid fallback
 	candidates := withoutLoopback(t.ips)
 	i := slices.IndexFunc(candidates, func(ip netip.Addr) bool { return slices.Contains(ips, ip) })
-	if i < 0 || !hasMultiplePerFamily(candidates) || !slices.ContainsFunc(candidates,
-		func(ip netip.Addr) bool { return ip != candidates[i] && !isOwn(ip, machine) }) {
+	isOtherMachine := func(ip netip.Addr) bool { return ip != candidates[i] && !isOwn(ip, machine) }
+	if i < 0 || !hasMultiplePerFamily(candidates) || !slices.ContainsFunc(candidates, isOtherMachine) {
 		return t.addr
 	}
 	return net.JoinHostPort(candidates[i].String(), t.port())

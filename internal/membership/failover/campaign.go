@@ -55,7 +55,8 @@ func (d *Detector) replaceLeader(ctx context.Context, g *Group, lost leaderLoss)
 	if lost.leader != "" {
 		d.cfg.Log.Warn("leader is unreachable", "event", "leader_lost", "group", g.Number(), "leader", lost.leader)
 	}
-	if d.awaitTurn(ctx, g, rank, lost) {
+	isDue := d.awaitTurn(ctx, g, rank, lost)
+	if isDue {
 		g.lastCampaign = time.Now()
 		d.Campaign(ctx, g)
 	}

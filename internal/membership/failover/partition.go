@@ -52,7 +52,11 @@ func (p partitionRole) checkQuorum(ctx context.Context, d *Detector, g *Group) t
 			alive++
 		}
 	}
-	if alive < quorum.Majority(len(voters)) && g.StepDown(ctx) == nil {
+	if alive >= quorum.Majority(len(voters)) {
+		return interval
+	}
+	err := g.StepDown(ctx)
+	if err == nil {
 		d.cfg.Log.Warn("stepped down as partition leader after losing the quorum",
 			"event", "leader_stepped_down", "group", g.Number())
 	}

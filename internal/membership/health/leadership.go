@@ -192,8 +192,11 @@ func (l *leadership) step(ctx context.Context) time.Duration {
 		pingOnTick := round > 0 || tableDue || m.pinger.Read() > minSlowLatency/slowFactor
 		pingWithRequest := tableDue || !m.connected
 		sendPing := (tickDue && pingOnTick) || (sendRequest && pingWithRequest)
-		if sendPing && m.Role != monitor.RoleLeader && !m.pinger.inFlight.Swap(true) {
-			l.calls.Go(func() { l.ping(ctx, m) })
+		if sendPing && m.Role != monitor.RoleLeader {
+			wasInFlight := m.pinger.inFlight.Swap(true)
+			if !wasInFlight {
+				l.calls.Go(func() { l.ping(ctx, m) })
+			}
 		}
 		if sendRequest && tableDue {
 			m.lastTableAt = time.Now()

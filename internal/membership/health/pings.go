@@ -136,7 +136,8 @@ func (p *peerPings) send(ctx context.Context) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for id, peer := range p.pingers {
-		if !peer.inFlight.Swap(true) {
+		wasInFlight := peer.inFlight.Swap(true)
+		if !wasInFlight {
 			peer.start()
 			calls.Go(func() {
 				_, err := call(ctx, p.pool, id, rpc.KindPing, nil)

@@ -82,7 +82,8 @@ func (u *Upgrader) Reconcile(ctx context.Context, members *health.Table) {
 	if !mayUpgrade {
 		return
 	}
-	if u.peers.AnnounceUpgrade(ctx, member.Protocol) {
+	announced := u.peers.AnnounceUpgrade(ctx, member.Protocol)
+	if announced {
 		u.log.Info("upgrading protocol version",
 			"event", "protocol_upgraded", "from", current, "to", member.Protocol)
 		u.metadata.Versions.Propose(member.Protocol)
