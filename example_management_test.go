@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"math"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -37,20 +36,6 @@ func ExampleCluster_Maps() {
 		fmt.Println(m.Name, m.Keys, m.Entries, m.TTL, m.MaxEntries, m.Policy, m.Hits, m.Misses)
 	}
 	// Output: pages string 1 1h0m0s 1000 LRU 1 1
-}
-
-// An operator removes a map's entry limit and changes its TTL without restarting any node.
-func ExampleCluster_Configure() {
-	cache := newCache()
-	defer cache.Close()
-	ctx, pages := context.Background(), openMap[string, string](cache, "pages", imdgo.MaxEntries(10))
-	_ = pages.Set(ctx, "/", "<html>")
-	cluster := cache.Cluster()
-	fmt.Println(cluster.Configure(ctx, "pages", imdgo.MaxEntries(math.MaxInt), imdgo.TTL(time.Minute)))
-	fmt.Println(cluster.Maps()[0].MaxEntries, cluster.Maps()[0].TTL)
-	// Output:
-	// <nil>
-	// 0 1m0s
 }
 
 // This example waits for an event. If the context were already done, Events would yield only the

@@ -28,7 +28,7 @@ import (
 // deployment, the last declaration by a current member wins, and [Cluster.Problems] reports
 // map_options_mismatch. Within one process, the last value wins too, and a warning is logged. An option
 // returns to its default if members have the map open and none of them declares it. A map that no member has
-// open keeps its options. [Cluster.Configure] overrides the declared values.
+// open keeps its options.
 type MapOption interface{ applyMap(*kv.MapOptions) error }
 
 // A WriteOption configures a single write. The only one is [TTL].

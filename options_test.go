@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -420,22 +419,6 @@ func TestCallsRejectInvalidOptions(t *testing.T) {
 	}
 	if m.Len() != 0 || c.Count() != 0 {
 		t.Error("a write with an invalid option was applied")
-	}
-}
-
-func TestConfigureRejectsOptionsOfOneProcess(t *testing.T) {
-	c := startWith(t)
-	if err := c.Set("k", 1); err != nil {
-		t.Fatal(err)
-	}
-	for name, option := range map[string]imdgo.MapOption{
-		"Codec":      imdgo.Codec(json.Marshal, json.Unmarshal),
-		"CopyOnRead": imdgo.CopyOnRead(),
-	} {
-		err := c.Cluster().Configure(t.Context(), "", imdgo.MaxEntries(10), option)
-		if !errors.Is(err, imdgo.ErrInvalid) || !strings.Contains(err.Error(), name) {
-			t.Errorf("%s: %v", name, err)
-		}
 	}
 }
 

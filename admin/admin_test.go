@@ -180,29 +180,27 @@ func TestInvalidRequestsAreQuoted(t *testing.T) {
 		"GET /v1/series?from=5&to=4":                         "range [5, 4]",
 		"GET /livez?format=xml":                              "xml",
 		"DELETE /v1/maps/products/entries":                   "X-Imdgo-Confirm: products",
-		"PATCH /v1/maps/products":                            "body is empty",
+		"POST /v1/maps/products/entries/1:expire":            "body is empty",
 	} {
 		if _, body := c.do(request, "", 400); !strings.Contains(body, quoted) {
 			t.Errorf("%s: got %s, want it to contain %q", request, body, quoted)
 		}
 	}
 	for body, quoted := range map[string]string{
-		`{}`:                 "no option",
-		`{"ttl":1}`:          "ttl",
-		`{"max_entries":-1}`: "-1",
-		`{"policy":"FIFO"}`:  "FIFO",
-		`[`:                  "not valid",
-		`{"ttl_ms":1}{}`:     "more than one",
+		`{}`:             "ttl_ms",
+		`{"ttl":1}`:      "ttl",
+		`{"ttl_ms":-1}`:  "-1",
+		`[`:              "not valid",
+		`{"ttl_ms":1}{}`: "more than one",
 	} {
-		if _, response := c.do("PATCH /v1/maps/products", body, 400); !strings.Contains(response, quoted) {
-			t.Errorf("PATCH with body %s: got %s, want it to contain %q", body, response, quoted)
+		if _, response := c.do("POST /v1/maps/products/entries/1:expire", body, 400); !strings.Contains(response, quoted) {
+			t.Errorf("expire with body %s: got %s, want it to contain %q", body, response, quoted)
 		}
 	}
 	c.with("If-Match", "W/x").do("PUT /v1/maps/products/entries/1", "{}", 400)
 	c.with("If-None-Match", `"5"`).do("PUT /v1/maps/products/entries/1", "{}", 400)
 	c.do("PUT /v1/maps/products/entries/1", "{", 400)
 	c.do("PUT /v1/maps/none/entries/1", "{}", 404)
-	c.do("PATCH /v1/maps/none", `{"ttl_ms":1}`, 404)
 	c.do("GET /v2/status", "", 404)
 	c.do("POST /v1/members/x:promote", "", 404)
 	c.do("POST /v1/members/x:transfer", "", 409)
@@ -216,19 +214,11 @@ func TestInvalidRequestsAreQuoted(t *testing.T) {
 func TestMapOptionsAndClear(t *testing.T) {
 	cache := newShop(t)
 	c := newClient(t, Handler(cache))
-	c.do("PATCH /v1/maps/products", `{"ttl_ms":60000,"max_entries":0,"policy":"LRU"}`, 204)
 	var all struct{ Maps []openapi.Map }
 	c.get("/v1/maps", &all)
-	if m := all.Maps[1]; m.Name != "products" || m.TTL != 60000 || m.MaxEntries != 0 || m.Policy != "LRU" ||
-		m.Entries != 5 || !slices.Equal(m.Overridden, []string{"ttl_ms", "max_entries", "policy"}) {
-		t.Errorf("after PATCH: got map %+v, want overridden ttl_ms, max_entries and policy", m)
-	}
-	c.do("DELETE /v1/maps/none/overrides", "", 404)
-	c.do("DELETE /v1/maps/products/overrides", "", 204)
-	all.Maps = nil
-	c.get("/v1/maps", &all)
-	if m := all.Maps[1]; m.TTL == 60000 || m.Policy != "S3FIFO" || m.Overridden != nil {
-		t.Errorf("after removing the overrides: got map %+v, want the original options", m)
+	if m := all.Maps[1]; m.Name != "products" || m.TTL != 3600_000 || m.MaxEntries != 1000 || m.Policy != "S3FIFO" ||
+		m.Entries != 5 {
+		t.Errorf("got map %+v, want products with its options and 5 entries", m)
 	}
 	c.with(confirmHeader, "products").do("DELETE /v1/maps/products/entries", "", 204)
 	c.with(confirmHeader, "~default").do("DELETE /v1/maps/~default/entries", "", 204)
@@ -248,8 +238,12 @@ func TestLimitIsRemovedOn32Bits(t *testing.T) {
 	partitioned, err := imdgo.OpenPartitionedMap[int, int](cache, "partitioned", imdgo.MaxEntries(1000))
 	check(t, err)
 	check(t, partitioned.Set(t.Context(), 1, 1))
-	check(t, cache.Cluster().Configure(t.Context(), "partitioned", imdgo.MaxEntries(math.MaxInt)))
-	newClient(t, Handler(cache)).do("PATCH /v1/maps/products", `{"max_entries":0}`, 204)
+	partitioned, err = imdgo.OpenPartitionedMap[int, int](cache, "partitioned", imdgo.MaxEntries(math.MaxInt))
+	check(t, err)
+	check(t, partitioned.Set(t.Context(), 1, 1))
+	products, err := imdgo.OpenMap[int, product](cache, "products", imdgo.MaxEntries(math.MaxInt))
+	check(t, err)
+	check(t, products.Set(t.Context(), 1, product{}))
 	for _, m := range cache.Cluster().Maps() {
 		if m.MaxEntries != 0 {
 			t.Errorf("the limit of %q is %d, want 0, which means none", m.Name, m.MaxEntries)
@@ -404,8 +398,8 @@ func TestTokenRoles(t *testing.T) {
 	as("reader-token-001").do("GET /metrics", "", 200)
 	as("reader-token-001").do("DELETE /v1/maps/products/entries/1", "", 403)
 	as("writer-token-001").do("DELETE /v1/maps/products/entries/1", "", 204)
-	as("writer-token-001").do("PATCH /v1/maps/products", `{"ttl_ms":1}`, 403)
-	as("admin-token-0001").do("PATCH /v1/maps/products", `{"ttl_ms":1}`, 204)
+	as("writer-token-001").do("POST /v1/verify", "", 403)
+	as("admin-token-0001").do("POST /v1/verify", "", 200)
 
 	writeTokens(t, file, "read:reader-token-002\n")
 	imdgotest.Eventually(t, 10*time.Second, func() error {

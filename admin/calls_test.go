@@ -52,7 +52,6 @@ func TestAnyKeyWorksInBody(t *testing.T) {
 			call("delete", "", 404, "imdgo:not-found")
 		}
 	}
-	c.do("PATCH "+path, `{"ttl_ms":1}`, 204)
 	c.do("GET /v1/maps", "", 200)
 }
 

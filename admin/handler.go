@@ -204,7 +204,7 @@ func (h *handler) notFound(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var allowed []string
-	for _, method := range []string{"GET", "PUT", "POST", "PATCH", "DELETE"} {
+	for _, method := range []string{"GET", "PUT", "POST", "DELETE"} {
 		other := r.Clone(r.Context())
 		other.Method = method
 		if _, pattern := h.mux.Handler(other); pattern != "" {

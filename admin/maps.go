@@ -5,15 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net/http"
 	"net/url"
 	"strings"
-	"time"
 
-	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
-	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // defaultMap denotes the default map, whose name is empty, in a path.
@@ -38,14 +34,6 @@ func mapName(r *request) string {
 	return name
 }
 
-// mapOptions is the body of a PATCH request. A nil field is left unchanged, and 0 means no limit.
-type mapOptions struct {
-	TTL        *int64  `json:"ttl_ms"`
-	MaxEntries *int64  `json:"max_entries"`
-	MaxBytes   *int64  `json:"max_bytes"`
-	Policy     *string `json:"policy"`
-}
-
 func (h *handler) maps(w http.ResponseWriter, _ *request) error {
 	all := []openapi.Map{}
 	for _, m := range h.cluster.Maps() {
@@ -63,7 +51,6 @@ func (h *handler) maps(w http.ResponseWriter, _ *request) error {
 			MaxEntries:    int64(m.MaxEntries),
 			MaxBytes:      m.MaxBytes,
 			Policy:        m.Policy,
-			Overridden:    overriddenOptions(m),
 			Hits:          m.Hits,
 			Misses:        m.Misses,
 			Evictions:     m.Evictions,
@@ -71,91 +58,6 @@ func (h *handler) maps(w http.ResponseWriter, _ *request) error {
 		})
 	}
 	return writeJSON(w, map[string]any{"maps": all})
-}
-
-// overriddenOptions returns the JSON names of the options that an operator has overridden.
-func overriddenOptions(m monitor.Map) (names []string) {
-	add := func(name string, isOverridden bool) {
-		if isOverridden {
-			names = append(names, name)
-		}
-	}
-	add("ttl_ms", m.Overridden.TTL)
-	add("max_entries", m.Overridden.MaxEntries)
-	add("max_bytes", m.Overridden.MaxBytes)
-	add("policy", m.Overridden.Policy)
-	return names
-}
-
-// removeOverrides discards an operator's overrides, so that the map again uses the options that the program
-// passed when it opened the map.
-func (h *handler) removeOverrides(_ http.ResponseWriter, r *request) error {
-	err := h.override(r)
-	return h.audit(r, err, "map_configured", "operator removed map overrides",
-		map[string]string{"map": mapName(r), "overrides": "removed"})
-}
-
-// configure overrides the map options that are present in the request body.
-func (h *handler) configure(_ http.ResponseWriter, r *request) error {
-	var o mapOptions
-	if err := readJSON(r, &o); err != nil {
-		return err
-	}
-	var opts []imdgo.MapOption
-	details := map[string]string{"map": mapName(r)}
-	limit := func(name string, n *int64, unlimited int64, option func(int64) imdgo.MapOption) error {
-		if n == nil {
-			return nil
-		}
-		if *n < 0 || *n > unlimited {
-			return invalid("invalid %s %d: must be between 0 (no limit) and %d", name, *n, unlimited)
-		}
-		details[name] = fmt.Sprint(*n)
-		if *n == 0 {
-			*n = unlimited
-		}
-		opts = append(opts, option(*n))
-		return nil
-	}
-	if o.TTL != nil {
-		if *o.TTL < 0 || *o.TTL > maxTTL {
-			return invalid("invalid ttl_ms %d: must be between 0 (no expiry) and %d", *o.TTL, maxTTL)
-		}
-		details["ttl_ms"] = fmt.Sprint(*o.TTL)
-		opts = append(opts, imdgo.TTL(time.Duration(*o.TTL)*time.Millisecond))
-	}
-	maxEntries := func(n int64) imdgo.MapOption { return imdgo.MaxEntries(n) }
-	maxBytes := func(n int64) imdgo.MapOption { return imdgo.MaxBytes(n) }
-	entriesErr := limit("max_entries", o.MaxEntries, math.MaxInt, maxEntries)
-	bytesErr := limit("max_bytes", o.MaxBytes, math.MaxInt64, maxBytes)
-	if err := errors.Join(entriesErr, bytesErr); err != nil {
-		return err
-	}
-	if o.Policy != nil {
-		var p imdgo.EvictionPolicy
-		if err := p.UnmarshalText([]byte(*o.Policy)); err != nil {
-			return err
-		}
-		details["policy"] = *o.Policy
-		opts = append(opts, p)
-	}
-	if len(opts) == 0 {
-		return invalid("no option to change: specify at least one of ttl_ms, max_entries, max_bytes and policy")
-	}
-	err := h.override(r, opts...)
-	return h.audit(r, err, "map_configured", "operator changed map options", details)
-}
-
-// override calls [imdgo.Cluster.Configure] for the request's map. Unless that rejects its arguments, the change
-// may have been applied despite an error.
-func (h *handler) override(r *request, opts ...imdgo.MapOption) error {
-	err := h.cluster.Configure(r.Context(), mapName(r), opts...)
-	if err == nil || errors.Is(err, imdgo.ErrInvalid) || errors.Is(err, imdgo.ErrNotFound) {
-		return err
-	}
-	p := toProblem(err, true)
-	p.Applied = "unknown"
-	return p
 }
 
 // confirmHeader confirms a destructive request by naming its target: a map or a member.

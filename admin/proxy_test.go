@@ -32,7 +32,7 @@ func TestThroughNginx(t *testing.T) {
 		TestEntryLifecycle, TestOnlyProgramsWriteStructuredValues, TestPaginationCoversAllEntries,
 		TestInvalidRequestsAreQuoted, TestMapOptionsAndClear, TestMemberOperations, TestProbesDuringOutages,
 		TestPartitionsAreShown, TestSeriesEventsAndHashes, TestTokenRoles, TestReadOnlyAndHiddenValues,
-		TestConditionsAreNeverIgnored, TestOversizedOptionsAreRejected, TestAnyKeyWorksInBody,
+		TestConditionsAreNeverIgnored, TestOversizedBodyIsRejected, TestAnyKeyWorksInBody,
 		TestInvalidCallsChangeNothing,
 		TestReadersMayPost, TestWeakETagsAreAccepted, TestHeadOfEventStreamReturns, TestProxyMayReplaceTheHost,
 		TestPostTags, TestInvalidatingTagsRequiresWriteRole, TestPendingTagsAreAccepted,

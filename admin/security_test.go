@@ -52,9 +52,9 @@ func TestConditionsAreNeverIgnored(t *testing.T) {
 	c.with("If-None-Match", header.Get("ETag")).do("GET /v1/maps/products/entries/1", "", 304)
 }
 
-func TestOversizedOptionsAreRejected(t *testing.T) {
+func TestOversizedBodyIsRejected(t *testing.T) {
 	c := newClient(t, Handler(newShop(t)))
-	c.do("PATCH /v1/maps/products", `{"policy": "`+strings.Repeat("x", maxSmallBody)+`"}`, 413)
+	c.do("POST /v1/maps/products/entries/1:expire", `{"ttl_ms": "`+strings.Repeat("x", maxSmallBody)+`"}`, 413)
 }
 
 // A redirect would point to a different key.

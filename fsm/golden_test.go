@@ -57,7 +57,7 @@ func TestGoldenLog(t *testing.T) {
 	}
 	const want = "[code 1 code 10 code 11 code 12 code 2 code 3 code 4 code 5 code 6 code 7 code 8 code 9 declared " +
 		"expire first version kind 0 kind 1 kind 10 kind 11 kind 12 kind 13 kind 14 kind 15 kind 16 kind 17 kind 18 " +
-		"kind 19 kind 2 kind 20 kind 21 kind 23 kind 24 kind 25 kind 3 kind 4 kind 5 kind 6 kind 7 kind 8 kind 9 " +
+		"kind 19 kind 2 kind 20 kind 22 kind 23 kind 24 kind 3 kind 4 kind 5 kind 6 kind 7 kind 8 kind 9 " +
 		"limit option 1 option 2 option 3 option 4 policy 0 policy 1 policy 2 policy 3 sum ttl explicit ttl kept " +
 		"victims]"
 	if got := fmt.Sprint(slices.Sorted(maps.Keys(seen))); got != want {
@@ -166,8 +166,8 @@ func rareOperations() [][]op {
 	pages := mapNamed("tagged")
 	a, b := process("a", 1), process("b", 2)
 	return [][]op{essential, sums, {command.AppendChecksum(nil, timeout)},
-		{registerLimit(a, 100), registerLimit(b, 200), overrideLimit(300)}, {retireAll(b)},
-		{registerLimit(process("a", 3), 0), overrideLimit(50)}, {setLimit(1, 2, 3), setLimit(1, 1, 4)},
+		{registerLimit(a, 100), registerLimit(b, 200)}, {retireAll(b)},
+		{registerLimit(process("a", 3), 0)}, {setLimit(1, 2, 3), setLimit(1, 1, 4)},
 		{setTagged(pages, "a", noTTL, "x"), setTagged(pages, "b", noTTL, "y", "z"), deleteTagged("x", "w")},
 		{clearTagged(), incrementTagged(pages, "c", "x"), incrementTagged(pages, "c", "y"), deleteTagged("y")},
 		{setTagged(pages, "d", noTTL, numberedTags("", command.MaxTags)...)},

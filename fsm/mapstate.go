@@ -219,7 +219,7 @@ func (s *mapState) clear() {
 
 // setOptions replaces all options of the map with the effective ones.
 func (s *mapState) setOptions(r Registration) {
-	o := r.Options()
+	o := r.Declared
 	s.declared = r.isDeclared()
 	s.ttl = declaredTTL{nanoseconds: int64(o[command.FieldTTL].Value), declared: o[command.FieldTTL].Valid}
 	s.limits.entries = limitOrMax(o[command.FieldEntries].Value)

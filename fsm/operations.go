@@ -48,8 +48,6 @@ func (x *executor) applyOp(op *command.Op) command.Result {
 		return x.ledger.checkIn(op.Claim())
 	case command.ReportLoss:
 		return x.ledger.reportLoss(op.Loss())
-	case command.Override:
-		return x.registry.override(op)
 	case command.SetOptions:
 		return x.registry.setOptions(op)
 	case command.Invalidate:

@@ -27,9 +27,6 @@ type Registration struct {
 	// Declared holds the last declared value of each option. It remains in effect after all processes have
 	// been unregistered, for as long as the map exists.
 	Declared command.OptionSet
-	// Overrides holds the option values that an operator has set. An override is removed when the value of
-	// the same option in Declared changes.
-	Overrides command.OptionSet
 	// HadOptions reports whether the map has had any option since it was last dropped.
 	HadOptions bool
 
@@ -45,9 +42,6 @@ type Registrant struct {
 	command.Declaration
 	declaredAt [len(command.OptionSet{})]uint64 // per option; a higher number was declared later
 }
-
-// Options returns the effective options.
-func (r Registration) Options() command.OptionSet { return r.Declared.With(r.Overrides.List()...) }
 
 // DeclaredBy returns the options that Declared would hold if only the processes for which keep returns true
 // were registered.
@@ -108,11 +102,11 @@ func (reg *Registry) Registrations() map[MapID]Registration {
 // Changes returns a counter that increases whenever a registration may have changed.
 func (reg *Registry) Changes() uint64 { return reg.changes.Load() }
 
-// OptionsAt atomically returns a map's effective options and the last applied log index.
+// OptionsAt atomically returns a map's options and the last applied log index.
 func (reg *Registry) OptionsAt(id MapID) (options command.OptionSet, index uint64) {
 	reg.stateMu.Lock()
 	defer reg.stateMu.Unlock()
-	return reg.state.registrations[id].Options(), reg.state.index
+	return reg.state.registrations[id].Declared, reg.state.index
 }
 
 func idOf(op *command.Op) MapID { return MapID{string(op.Map), op.Type} }
@@ -129,16 +123,9 @@ func (reg *Registry) stateOf(id MapID) *mapState {
 // options to the map. It deletes a registration that is no longer needed.
 func (reg *Registry) store(id MapID, r Registration) {
 	if len(r.Registrants) > 0 {
-		declared := r.DeclaredBy(func(command.Process) bool { return true })
-		for f := range declared {
-			if declared[f] != r.Declared[f] {
-				r.Overrides[f].Value = 0
-				r.Overrides[f].Valid = false
-			}
-		}
-		r.Declared = declared
+		r.Declared = r.DeclaredBy(func(command.Process) bool { return true })
 	}
-	r.HadOptions = r.HadOptions || !r.Options().IsEmpty()
+	r.HadOptions = r.HadOptions || !r.Declared.IsEmpty()
 	s := reg.stateOf(id)
 	if s != nil {
 		s.setOptions(r)
@@ -205,22 +192,6 @@ func (reg *Registry) retire(retired map[command.Process]bool) {
 	}
 }
 
-// override applies an Override operation, which adds to the map's overrides, or removes all if it has no options.
-func (reg *Registry) override(op *command.Op) command.Result {
-	id := idOf(op)
-	if reg.stateOf(id) == nil {
-		return command.Result{Code: command.ConditionFailed}
-	}
-	r := reg.state.registrations[id]
-	if options, _ := op.OptionSet(); options.IsEmpty() {
-		r.Overrides = options
-	} else {
-		r.Overrides = r.Overrides.With(options.List()...)
-	}
-	reg.store(id, r)
-	return command.Result{Code: command.Applied}
-}
-
 // setOptions applies a SetOptions operation. It ignores one with an older revision of the same cluster, so
 // that a lagging node cannot reinstate earlier options.
 func (reg *Registry) setOptions(op *command.Op) command.Result {
@@ -234,7 +205,7 @@ func (reg *Registry) setOptions(op *command.Op) command.Result {
 	return command.Result{Code: command.Applied}
 }
 
-// dropMap removes the overrides of a dropped map. It keeps the registrants and the options that
+// dropMap resets the registration of a dropped map. It keeps the registrants and the options that
 // they declare, because those processes still have the map open.
 func (reg *Registry) dropMap(name string) {
 	for id, r := range reg.state.registrations {

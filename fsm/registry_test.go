@@ -30,17 +30,13 @@ func retireAll(processes ...command.Process) op {
 	return command.AppendRetire(nil, timeout, processes)
 }
 
-func overrideLimit(n uint64) op {
-	return command.AppendOverride(nil, timeout, sessions, maxEntries(n))
-}
-
 func setLimit(cluster, index, n uint64) op {
 	return command.AppendSetOptions(nil, timeout, sessions, command.Revision{Cluster: cluster, Index: index},
 		maxEntries(n))
 }
 
 func TestRegistryDeterminesOptions(t *testing.T) {
-	a, b, c := process("a", 1), process("b", 2), process("c", 3)
+	a, b := process("a", 1), process("b", 2)
 	restarted, rejoined := process("a", 4), process("d", 1)
 	write, drop := set("k", "v", command.TTL{}), command.AppendDrop(nil, timeout, sessions.Name)
 	otherType := command.AppendRegister(nil, timeout, command.Target{Name: sessions.Name, Type: sessions.Type + 1},
@@ -62,14 +58,8 @@ func TestRegistryDeterminesOptions(t *testing.T) {
 		"kept until it is opened":           {[]op{retireAll(a), registerLimit(b, 0)}, 0},
 		"a restart replaces":                {[]op{registerLimit(restarted, 0)}, 0},
 		"another type has no effect":        {[]op{otherType}, 10},
-		"override":                          {[]op{overrideLimit(5)}, 5},
-		"override removed":                  {[]op{overrideLimit(5), overrideLimit(0)}, 10},
-		"override outlasts a restart":       {[]op{overrideLimit(5), registerLimit(restarted, 10)}, 5},
-		"override outlasts all":             {[]op{overrideLimit(5), retireAll(a), registerLimit(c, 10)}, 5},
-		"override is reset by a change":     {[]op{overrideLimit(5), registerLimit(b, 20), retireAll(b)}, 10},
-		"override is reset by a removal":    {[]op{overrideLimit(5), registerLimit(restarted, 0)}, 0},
-		"clear keeps options":               {[]op{overrideLimit(5), clearMap()}, 5},
-		"drop removes the override":         {[]op{overrideLimit(5), drop, write}, 10},
+		"clear keeps options":               {[]op{clearMap()}, 10},
+		"drop keeps declared options":       {[]op{drop, write}, 10},
 		"drop removes kept options":         {[]op{retireAll(a), drop, write}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {

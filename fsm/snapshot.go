@@ -149,7 +149,7 @@ func (c *Coverage) record() []byte {
 func appendRegistration(b []byte, id MapID, r Registration) []byte {
 	b = binary.AppendUvarint(append(b, recordRegistration), uint64(id.Type))
 	b = codec.AppendBytes(append(b, byte(boolToBit(r.HadOptions))), id.Name)
-	b = r.Overrides.Append(r.Declared.Append(r.revision.Append(b)))
+	b = r.Declared.Append(r.revision.Append(b))
 	b = binary.AppendUvarint(b, uint64(len(r.Registrants)))
 	for _, p := range r.Registrants {
 		b = p.Append(b)
@@ -326,8 +326,7 @@ func (b *Builder) readRegistration(record []byte) error {
 	kind := c.Uvarint("map type")
 	flags := c.Byte("flags")
 	id := MapID{string(c.Bytes("map name", command.MaxName)), command.MapType(kind)}
-	r := Registration{HadOptions: flags == 1, revision: command.ReadRevision(c),
-		Declared: command.ReadOptionSet(c), Overrides: command.ReadOptionSet(c)}
+	r := Registration{HadOptions: flags == 1, revision: command.ReadRevision(c), Declared: command.ReadOptionSet(c)}
 	n := c.Count("number of processes", 1)
 	r.Registrants = make([]Registrant, 0, min(n, maxRegistrants))
 	for len(r.Registrants) < cap(r.Registrants) && c.Err == nil {

@@ -82,8 +82,6 @@ type Map struct {
 	MaxBytes   int64
 	// Policy is the name of the eviction policy: "S3FIFO", "LRU" or "NoEviction".
 	Policy string
-	// Overridden reports which options were overridden by Cluster.Configure.
-	Overridden struct{ TTL, MaxEntries, MaxBytes, Policy bool }
 	// MaxIdle and RefreshAfter are the options that this process opened the map with, or 0 if
 	// unset. If this process has not opened the map, MaxIdle is the value that other nodes use. A
 	// map with MaxIdle has no TTL.

@@ -57,11 +57,3 @@ export function parseDuration(text) {
   const rest = text.replace(/(\d+(?:\.\d+)?)\s*([a-z]+)\s*/g, (all, n, unit) => (Object.hasOwn(units, unit) ? ((sum += n * units[unit]), '') : all))
   return rest === '' && sum >= 1 ? Math.round(sum) : undefined
 }
-
-/** parseCount parses text such as "100,000", "20 k" or "128 MiB". It returns 0 for none, and undefined for invalid text. base is 1000 for entries and 1024 for bytes. */
-export function parseCount(text, base) {
-  text = text.trim().toLowerCase().replaceAll(',', '')
-  if (text === '' || text === 'none') return 0
-  const [, n, unit] = text.match(/^(\d+(?:\.\d+)?)\s*([kmg]?)(?:i?b)?$/) ?? []
-  return n === undefined ? undefined : Math.round(n * base ** ['', 'k', 'm', 'g'].indexOf(unit))
-}

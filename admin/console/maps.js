@@ -1,9 +1,9 @@
-import { explain, mapPath, request } from './api.js'
+import { mapPath, request } from './api.js'
 import { data, nameOf, seriesOf, valueAt } from './data.js'
-import { confirm, toast } from './dialog.js'
-import { $, h, patch } from './dom.js'
-import { bytes, entriesOf, int, parseCount, parseDuration, percent, rate, duration } from './format.js'
-import { expiryOf, isAtLimit, pageHeader, limitsOf, mapTable, hasRole, emptyState, readsOf, sortedMaps, ttlOf } from './components.js'
+import { confirm } from './dialog.js'
+import { h } from './dom.js'
+import { bytes, entriesOf, percent, rate } from './format.js'
+import { expiryOf, isAtLimit, pageHeader, limitsOf, mapTable, hasRole, emptyState, readsOf, sortedMaps } from './components.js'
 import { mapPlots, plots } from './plots.js'
 import { link, mapKey, mapOf, mapTitle, state } from './state.js'
 
@@ -70,15 +70,7 @@ function memoryUsage() {
   ]
 }
 
-const POLICIES = [
-  ['S3FIFO', 'S3FIFO'],
-  ['LRU', 'LRU'],
-  ['NoEviction', 'NoEviction: reject writes'],
-]
-
 function detail(m) {
-  const field = (id, label, value, hint) => [h('label', { for: id }, label), h('input', { id, value, placeholder: hint, autocomplete: 'off' })]
-  const isIdle = m.max_idle_ms > 0 && !m.ttl_ms // only the program can change MaxIdle
   return h(
     'section.surface.map',
     { key: 'map ' + m.name },
@@ -89,93 +81,20 @@ function detail(m) {
       h('span.dim', `keys: ${m.key_type}, values: ${m.value_encoding}`),
       h('a.button.right', { href: link('entries', { map: mapKey(m.name) }) }, 'Show entries'),
     ),
-    hasRole('admin')
-      ? h(
-          'form.form',
-          { onsubmit: e => saveOptions(e, m) },
-          isIdle ? [h('span.dim', 'MaxIdle'), h('span', duration(m.max_idle_ms / 1000))] : field('ttl', 'TTL', m.ttl_ms ? ttlOf(m) : '', 'none'),
-          field('max-entries', 'Maximum entries', m.max_entries ? int(m.max_entries) : '', 'no limit'),
-          field('max-bytes', 'Maximum size', m.max_bytes ? bytes(m.max_bytes) : '', 'no limit'),
-          h('label', { for: 'policy' }, 'When full'),
-          h(
-            'select',
-            { id: 'policy', value: m.policy },
-            POLICIES.map(([value, text]) => h('option', { value }, text)),
-          ),
-          h('span'),
-          h(
-            'div',
-            !isIdle && h('p.faint', 'A new TTL applies to later writes.'),
-            h('p.bad', { role: 'alert', id: 'map-error' }),
-            h(
-              'div.actions',
-              h('button.button.primary', 'Change options'),
-              h('button.button.quiet.right', { type: 'button', onclick: () => clear(m) }, 'Clear the map…'),
-            ),
-          ),
-        )
-      : h(
-          'dl.facts',
-          [
-            ['Expiry', expiryOf(m)],
-            ['Limit', limitsOf(m) || 'none'],
-            ['When full', m.policy],
-          ].map(([name, value]) => [h('dt', name), h('dd', value)]),
-        ),
-    m.overridden &&
+    h(
+      'div',
       h(
-        'div.bar',
-        { key: 'overrides' },
-        h('span.dim', `Overridden by an operator: ${m.overridden.map(name => OPTIONS[name] ?? name).join(', ')}.`),
-        hasRole('admin') && h('button.button.quiet.right', { type: 'button', onclick: () => removeOverrides(m) }, 'Remove overrides'),
+        'dl.facts',
+        [
+          ['Expiry', expiryOf(m)],
+          ['Limit', limitsOf(m) || 'none'],
+          ['When full', m.policy],
+        ].map(([name, value]) => [h('dt', name), h('dd', value)]),
       ),
+      hasRole('admin') && h('button.button', { onclick: () => clear(m) }, 'Clear the map…'),
+    ),
     plots(mapPlots(m.name)),
   )
-}
-
-const OPTIONS = { ttl_ms: 'TTL', max_entries: 'maximum entries', max_bytes: 'maximum size', policy: 'eviction policy' }
-
-function removeOverrides(m) {
-  confirm({
-    title: `Remove the overrides of ${mapTitle(m.name)}?`,
-    text: ['The program’s options apply again. A lower limit evicts entries.'],
-    button: 'Remove',
-    async act() {
-      await request('DELETE', mapPath(m.name) + '/overrides')
-      return 'Overrides removed.'
-    },
-  })
-}
-
-/** saveOptions sends only the options that the user changed. */
-async function saveOptions(event, m) {
-  event.preventDefault()
-  const error = text => patch($('#map-error'), text)
-  const options = {}
-  for (const [id, name, parse, hint] of [
-    ['ttl', 'ttl_ms', parseDuration, '30 min'],
-    ['max-entries', 'max_entries', t => parseCount(t, 1000), '100,000'],
-    ['max-bytes', 'max_bytes', t => parseCount(t, 1024), '128 MiB'],
-  ]) {
-    const input = $('#' + id)
-    if (!input || input.value === input.initialValue) continue
-    const value = parse(input.value)
-    if (value === undefined) {
-      input.focus()
-      return error(`“${input.value}” is not valid. Enter a value such as ${hint}, or leave the field empty.`)
-    }
-    options[name] = value
-  }
-  if ($('#policy').value !== $('#policy').initialValue) options.policy = $('#policy').value
-  if (!Object.keys(options).length) return error('Nothing has changed.')
-  try {
-    await request('PATCH', mapPath(m.name), { body: JSON.stringify(options) })
-    for (const field of event.target.elements) field.initialValue = field.value // let the next poll reformat the fields
-    error('')
-    toast('Options changed.')
-  } catch (e) {
-    error(explain(e))
-  }
 }
 
 function clear(m) {

@@ -26,7 +26,6 @@ const PHRASES = {
     d.group === undefined || d.group === '0' ? 'lost its quorum, and stepped down' : 'lost the quorum of a partition, and stepped down',
   leadership_transferred: d => `: ${d.actor} transferred leadership to ${nameOf(d.target)}`,
   map_cleared: d => `was cleared by ${d.actor}`,
-  map_configured: d => `: ${d.actor} changed the options`,
   member_joined: 'joined the cluster',
   member_left: 'left the cluster',
   member_reachable: 'is reachable again',

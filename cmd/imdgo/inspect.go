@@ -149,19 +149,10 @@ func printMaps(to printer, all []openapi.Map) {
 				if reads := m.Hits + m.Misses; reads > 0 {
 					ratio = fmt.Sprintf("%.1f %%", 100*float64(m.Hits)/float64(reads))
 				}
-				row(name, m.KeyType, withCommas(m.Entries), formatMiB(m.Bytes), expiryOf(m)+overrideMark(m, "ttl_ms"),
-					limitOf(m)+overrideMark(m, "max_entries", "max_bytes"), m.Policy+overrideMark(m, "policy"), ratio,
+				row(name, m.KeyType, withCommas(m.Entries), formatMiB(m.Bytes), expiryOf(m), limitOf(m), m.Policy, ratio,
 					withCommas(m.Evictions), withCommas(m.Expirations))
 			}
 		})
-}
-
-// overrideMark returns " (overridden)" if an operator has overridden any of the given options of m.
-func overrideMark(m openapi.Map, options ...string) string {
-	if slices.ContainsFunc(options, func(o string) bool { return slices.Contains(m.Overridden, o) }) {
-		return " (overridden)"
-	}
-	return ""
 }
 
 func expiryOf(m openapi.Map) string {

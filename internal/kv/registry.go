@@ -30,19 +30,15 @@ func (r *registryReplicas) CheckedIn() (processes []command.Process) {
 	return processes
 }
 
-func (r *registryReplicas) Partitions() []registry.Partition {
-	return registryPartitions(r.node.Partitions().All())
-}
-
-// registryPartition is a partition as a [registry.Partition].
-type registryPartition struct{ part *partition.Partition }
-
-func registryPartitions(parts []*partition.Partition) (all []registry.Partition) {
-	for _, p := range parts {
+func (r *registryReplicas) Partitions() (all []registry.Partition) {
+	for _, p := range r.node.Partitions().All() {
 		all = append(all, registryPartition{p})
 	}
 	return all
 }
+
+// registryPartition is a partition as a [registry.Partition].
+type registryPartition struct{ part *partition.Partition }
 
 func (p registryPartition) Do(ctx context.Context, size int, encode forward.Encode) (forward.Outcome, error) {
 	return p.part.Do(ctx, size, encode)

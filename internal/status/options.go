@@ -47,7 +47,7 @@ func disagreements(r fsm.Registration, running map[string]bool) string {
 		if i := slices.IndexFunc(members, func(p fsm.Registrant) bool { return value(p) != value(members[0]) }); i > 0 {
 			texts = append(texts, fmt.Sprintf("%s on %s, but %s on %s (in effect: %s)",
 				value(members[0]), members[0].Member, value(members[i]), members[i].Member,
-				registry.DescribeOption(r.Options(), o.Field)))
+				registry.DescribeOption(r.Declared, o.Field)))
 		}
 	}
 	return strings.Join(texts, ", ")

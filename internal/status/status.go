@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/config"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
@@ -276,11 +275,6 @@ func (s *Status) Maps() []monitor.Map {
 			Evictions:   m.Evicted,
 			Expirations: m.Expired,
 		}
-		overrides := s.node.MetadataState().Registry.Registration(fsm.MapID{Name: m.Name, Type: m.Type}).Overrides
-		info.Overridden.TTL = overrides[command.FieldTTL].Valid
-		info.Overridden.MaxEntries = overrides[command.FieldEntries].Valid
-		info.Overridden.MaxBytes = overrides[command.FieldBytes].Valid
-		info.Overridden.Policy = overrides[command.FieldPolicy].Valid
 		if info.Partitioned {
 			info.Entries = sum.Entries
 			info.Bytes = sum.Bytes

@@ -186,7 +186,6 @@ func TestOperatorCallsWaitForQuorum(t *testing.T) {
 		var calling sync.WaitGroup
 		for name, call := range map[string]func() error{
 			"WaitReady": func() error { return n.Cache.WaitReady(limited) },
-			"Configure": func() error { return n.Cache.Cluster().Configure(limited, s.name, imdgo.TTL(time.Hour)) },
 			"Drop":      func() error { return n.Cache.Cluster().Drop(limited, "other") },
 			"Verify":    func() error { _, err := n.Cache.Cluster().Verify(limited); return err },
 			"Read":      func() error { _, err := m.Read(limited, "k", true); return err },

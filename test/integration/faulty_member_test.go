@@ -244,7 +244,7 @@ func (f *faultyMember) operation() []byte {
 	field := min(option.Field, command.FieldPolicy)
 	options := command.OptionSet{}.With(command.Option{Field: field, Value: option.Value})
 	process := command.Process{Member: f.text(), Origin: f.number()}
-	return [][]byte{
+	ops := [][]byte{
 		command.AppendSet(nil, command.Set, timeout, to, f.text(), ttl, []byte(f.text()), nil),
 		command.AppendSetIfVersion(nil, timeout, to, "k", f.number(), ttl, nil, nil),
 		command.AppendDelete(nil, timeout, to, []string{"k", f.text()}),
@@ -262,9 +262,9 @@ func (f *faultyMember) operation() []byte {
 		command.AppendCheckIn(nil, timeout, command.Claim{Process: process, Cluster: f.number(),
 			Through: int64(f.number())}),
 		command.AppendReportLoss(nil, timeout, process, command.Loss(f.number())),
-		command.AppendOverride(nil, timeout, to, options),
 		command.AppendSetOptions(nil, timeout, to, command.Revision{Cluster: f.number(), Index: f.number()}, options),
-	}[f.IntN(15)]
+	}
+	return ops[f.IntN(len(ops))]
 }
 
 // entry returns a log entry with arbitrary values.

@@ -2,7 +2,6 @@ package integration
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -139,52 +138,6 @@ func TestUnopenedMapKeepsItsOptions(t *testing.T) {
 			t.Errorf("TTL = %v, want 1h", m.TTL)
 		}
 		pages(c.Node("n2")).wantTTL(0)
-	})
-}
-
-func TestOverrideLastsUntilRemovedOrRedeclared(t *testing.T) {
-	t.Parallel()
-	withPages(t, false, func(t *testing.T, c *imdgotest.Cluster, pages pageOpener) {
-		operator := c.Node("n2")
-		configure := func(opts ...imdgo.MapOption) { ok(t, operator.Cache.Cluster().Configure(ctx, "pages", opts...)) }
-		wantOverridden := func(ttl, entries bool) {
-			t.Helper()
-			settle()
-			if o := mapInfoOn(t, operator, "pages").Overridden; o.TTL != ttl || o.MaxEntries != entries || o.Policy {
-				t.Errorf("overridden: %+v, want TTL %v and MaxEntries %v", o, ttl, entries)
-			}
-		}
-		pages(c.Node("n1"), imdgo.TTL(time.Hour)).wantTTL(time.Hour)
-		configure(imdgo.TTL(time.Minute), imdgo.MaxEntries(1000))
-		pages(restartNode(c, "n1"), imdgo.TTL(time.Hour)).wantTTL(time.Minute)
-		wantOverridden(true, true)
-
-		m := pages(restartNode(c, "n1"), imdgo.TTL(2*time.Hour))
-		m.wantTTL(2 * time.Hour)
-		wantOverridden(false, true)
-
-		configure(imdgo.TTL(time.Minute))
-		m.wantTTL(time.Minute)
-		configure()
-		m.wantTTL(2 * time.Hour)
-		wantOverridden(false, false)
-	})
-}
-
-func TestOverrideSurvivesPendingRegistration(t *testing.T) {
-	t.Parallel()
-	withPages(t, false, func(t *testing.T, c *imdgotest.Cluster, pages pageOpener) {
-		n := c.Node("n1")
-		pages(n, imdgo.TTL(time.Hour)).wantTTL(time.Hour)
-		m := pages(n, imdgo.TTL(2*time.Hour))
-		ok(t, n.Cache.Cluster().Configure(ctx, "pages", imdgo.TTL(time.Minute)))
-		time.Sleep(3 * time.Second)
-		m.wantTTL(time.Minute)
-
-		if err := n.Cache.Cluster().Configure(ctx, "pages", imdgo.Eventual); !errors.Is(err, imdgo.ErrInvalid) {
-			t.Errorf("Configure with a consistency: %v, want ErrInvalid", err)
-		}
-		m.wantTTL(time.Minute)
 	})
 }
 

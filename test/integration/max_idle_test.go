@@ -292,8 +292,7 @@ var idleSpecs = []spec{
 		_, increment := m.Increment(ctx, "k", 1, imdgo.TTL(0))
 		_, both := imdgo.OpenMap[string, int](c, "other", imdgo.TTL(0), imdgo.MaxIdle(time.Minute))
 		_, zero := imdgo.OpenMap[string, int](c, "other", imdgo.MaxIdle(0))
-		for _, err := range []error{expire, persist, increment, both, zero, m.Set(ctx, "k", 1, imdgo.TTL(time.Hour)),
-			c.Cluster().Configure(ctx, s.name, imdgo.MaxIdle(time.Hour))} {
+		for _, err := range []error{expire, persist, increment, both, zero, m.Set(ctx, "k", 1, imdgo.TTL(time.Hour))} {
 			wantErr(t, err, imdgo.ErrInvalid)
 		}
 		wantResults(t, result(mapInfo(s).MaxIdle), "1m0s")

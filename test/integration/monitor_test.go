@@ -76,7 +76,7 @@ func TestEveryNodeReportsClusterWideMapStats(t *testing.T) {
 	})
 }
 
-func TestConfigureChangesMapsOnAllNodes(t *testing.T) {
+func TestNewOptionsChangeMapsOnAllNodes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
@@ -88,8 +88,8 @@ func TestConfigureChangesMapsOnAllNodes(t *testing.T) {
 			ok(t, catalog.Set(ctx, fmt.Sprint(i), "x"))
 		}
 		settle()
-		ok(t, n2.Cache.Cluster().Configure(ctx, "sessions", imdgo.MaxEntries(math.MaxInt), imdgo.TTL(0)))
-		ok(t, n2.Cache.Cluster().Configure(ctx, "catalog", imdgo.TTL(time.Minute), imdgo.MaxEntries(32)))
+		sessions = open[string, string](t, n2.Cache, "sessions", imdgo.MaxEntries(math.MaxInt), imdgo.TTL(0))
+		catalog = openPartitioned[string](t, n2.Cache, "catalog", imdgo.TTL(time.Minute), imdgo.MaxEntries(32))
 		for i := range 100 {
 			ok(t, sessions.Set(ctx, fmt.Sprint(i), "x"))
 			ok(t, catalog.Set(ctx, fmt.Sprint(i), "x"))
@@ -103,12 +103,10 @@ func TestConfigureChangesMapsOnAllNodes(t *testing.T) {
 			t.Errorf("%+v", m)
 		}
 		if ttl, found := sessions.TTL("99"); ttl != 0 || !found {
-			t.Errorf("entry written after Configure has TTL %v, want 0", ttl)
+			t.Errorf("entry written after the change has TTL %v, want 0", ttl)
 		}
-		wantErr(t, n2.Cache.Cluster().Configure(ctx, "none", imdgo.TTL(0)), imdgo.ErrNotFound)
-		wantErr(t, n2.Cache.Cluster().Configure(ctx, "sessions", imdgo.Linearizable), imdgo.ErrInvalid)
-		wantErr(t, n2.Cache.Cluster().Configure(ctx, "sessions", imdgo.TTL(-1)), imdgo.ErrInvalid)
-		wantErr(t, n2.Cache.Cluster().Configure(ctx, "catalog", imdgo.MaxEntries(3)), imdgo.ErrInvalid)
+		_, err := imdgo.OpenPartitionedMap[string, string](n2.Cache, "catalog", imdgo.MaxEntries(3))
+		wantErr(t, err, imdgo.ErrInvalid)
 	})
 }
 

@@ -246,7 +246,7 @@ func TestWritesAreRejectedUntilMapHasSpace(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
-		n1, operator := c.Node("n1").Cache, c.Node("n2").Cache.Cluster()
+		n1, n2 := c.Node("n1").Cache, c.Node("n2").Cache
 		limits := []imdgo.MapOption{imdgo.NoEviction, imdgo.MaxEntries(32)}
 		replicated, spread := open[string, int](t, n1, "r", limits...), openPartitioned[int](t, n1, "p", limits...)
 		setReplicated := func(key string) error { return replicated.Set(ctx, key, 1) }
@@ -257,10 +257,10 @@ func TestWritesAreRejectedUntilMapHasSpace(t *testing.T) {
 			remedy func() error
 		}{
 			{"r", setReplicated, func() error { return replicated.Delete(ctx, "0") }},
-			{"r", setReplicated, func() error { return operator.Configure(ctx, "r", imdgo.MaxEntries(40)) }},
-			{"r", setReplicated, func() error { return operator.Drop(ctx, "r") }},
+			{"r", setReplicated, func() error { open[string, int](t, n2, "r", imdgo.MaxEntries(40)); return nil }},
+			{"r", setReplicated, func() error { return n2.Cluster().Drop(ctx, "r") }},
 			{"p", setPartitioned, func() error { return spread.Clear(ctx) }},
-			{"p", setPartitioned, func() error { return operator.Configure(ctx, "p", imdgo.LRU) }},
+			{"p", setPartitioned, func() error { openPartitioned[int](t, n2, "p", imdgo.LRU); return nil }},
 			{"r", setReplicated, func() error { time.Sleep(time.Minute); return nil }}, // no more writes
 		} {
 			var err error

@@ -196,7 +196,6 @@ func TestInvalidTagsAreRejected(t *testing.T) {
 			_, err := imdgo.OpenMap[string, string](cache, "other", o)
 			wantErr(t, err, imdgo.ErrInvalid)
 		}
-		wantErr(t, cache.Cluster().Configure(ctx, s.name, imdgo.TTL(time.Hour), tagsFromKey), imdgo.ErrInvalid)
 		s.Stop("n1")
 		wantErr(t, cache.InvalidateTags(ctx, "a"), imdgo.ErrClosed)
 	}, imdgo.TagsFunc(func(_ string, v int) []string { return tags[v] }))

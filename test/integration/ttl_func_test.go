@@ -66,12 +66,12 @@ func TestTTLFunc(t *testing.T) {
 			_, err := m.GetOrLoad(ctx, "b", loadsValue(13, nil), imdgo.TTL(0))
 			wantResults(t, result(err), "<nil>", minutesLeft(m, "a", "b"), "60 forever")
 		}},
-		{"the map's TTL is the upper bound, even if overridden", func(t *testing.T, s *fixture) {
+		{"the map's TTL is the upper bound, even if another node lowers it", func(t *testing.T, s *fixture) {
 			m := openOn[int](t, s, "n1", inMinutes, imdgo.TTL(10*time.Minute))
 			ok(t, m.SetMany(ctx, map[string]int{"a": 5, "b": 50}))
 			settle()
 			ok(t, openOn[any](t, s, "n2").Set(ctx, "c", 1))
-			ok(t, s.Node("n1").Cache.Cluster().Configure(ctx, s.name, imdgo.TTL(2*time.Minute)))
+			openOn[any](t, s, "n2", imdgo.TTL(2*time.Minute))
 			time.Sleep(2 * time.Second)
 			ok(t, m.Set(ctx, "d", 5))
 			wantResults(t, minutesLeft(m, "a", "b", "c", "d"), "5 10 10 2")
@@ -136,8 +136,6 @@ func TestTTLFunc(t *testing.T) {
 				}
 				wantErr(t, err, imdgo.ErrInvalid)
 			}
-			wantErr(t, c.Cluster().Configure(ctx, s.name, inMinutes), imdgo.ErrInvalid)
-			wantErr(t, c.Cluster().Configure(ctx, s.name, imdgo.SchemaVersion(1)), imdgo.ErrInvalid)
 		}},
 		{"a missing row is remembered briefly, even if the store is slow", func(t *testing.T, s *fixture) {
 			n := s.Followers()[0]

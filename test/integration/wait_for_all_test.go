@@ -354,7 +354,6 @@ func TestWaitForAll(t *testing.T) {
 		_, err := imdgo.OpenPartitionedMap[string, int](cache, "p", imdgo.WaitForAll())
 		wantErr(t, err, imdgo.ErrInvalid)
 		ok(t, open[string, int](t, cache, "m", imdgo.WaitForAll()).Set(ctx, "k", 1))
-		wantErr(t, cache.Cluster().Configure(ctx, "m", imdgo.MaxEntries(1), imdgo.WaitForAll()), imdgo.ErrInvalid)
 	})
 }
 

@@ -40,7 +40,7 @@ func roundTrip(t *testing.T, want operation) {
 func kindName(k Kind) string {
 	return [...]string{"NoOp", "Set", "SetIfAbsent", "SetIfVersion", "SetMany", "Delete",
 		"DeleteIfVersion", "SetTTL", "Clear", "Declare", "Barrier", "Drop", "Checksum",
-		"Increment", "SetManyIfUnchanged", "Renew", "Register", "Retire", "Override", "SetOptions",
+		"Increment", "SetManyIfUnchanged", "Renew", "Register", "Retire", "SetOptions",
 		"DeleteTagged", "ClearTagged", "Overdue", "Invalidate", "CheckIn", "ReportLoss"}[k]
 }
 
@@ -58,8 +58,7 @@ func TestEveryKindHasRoundTripTest(t *testing.T) {
 
 func TestLogNumbersDoNotChange(t *testing.T) {
 	kinds := []Kind{NoOp, Set, SetIfAbsent, SetIfVersion, SetMany, Delete, DeleteIfVersion, SetTTL, Clear, Declare,
-		Barrier, Drop, Checksum, Increment, SetManyIfUnchanged, Renew, Register, Retire, Override,
-		SetOptions}
+		Barrier, Drop, Checksum, Increment, SetManyIfUnchanged, Renew, Register, Retire, SetOptions}
 	for i, k := range kinds {
 		if int(k) != i {
 			t.Errorf("kind %s has the number %d, want %d", kindName(k), k, i)

@@ -27,7 +27,6 @@
 //	renew                  map nanoseconds expiry count key*
 //	clear, drop            map
 //	declare                map format options
-//	override               map options
 //	set-options            map cluster index options
 //	register               map process options count schema*
 //	retire                 map count process*         (the map is empty)

@@ -75,8 +75,6 @@ func (o operation) append(dst []byte) []byte {
 		return AppendRegister(dst, o.timeout, o.target, &o.declaration)
 	case Retire:
 		return AppendRetire(dst, o.timeout, o.processes)
-	case Override:
-		return AppendOverride(dst, o.timeout, o.target, o.set)
 	case SetOptions:
 		return AppendSetOptions(dst, o.timeout, o.target, o.revision, o.set)
 	case DeleteTagged:
@@ -134,7 +132,7 @@ func operationOf(op *Op) operation {
 		o.declaration = op.Declaration()
 	case Retire:
 		o.processes = slices.Collect(op.Processes())
-	case Override, SetOptions:
+	case SetOptions:
 		o.set, o.revision = op.OptionSet()
 	case CheckIn:
 		o.claim = op.Claim()
@@ -182,7 +180,7 @@ func everyKind() []operation {
 		{kind: Register, target: m, declaration: Declaration{Process{"n1", math.MaxUint64},
 			OptionSet{}.With(Option{FieldTTL, 0}, Option{FieldPolicy, 1}), []uint32{0, math.MaxUint32}}},
 		{kind: Retire, processes: []Process{{"n1", 1}, {}}},
-		{kind: Override, target: m, set: OptionSet{}.With(Option{FieldBytes, math.MaxInt64})},
+		{kind: SetOptions, target: m, set: OptionSet{}.With(Option{FieldBytes, math.MaxInt64})},
 		{kind: SetOptions, target: m, revision: Revision{math.MaxUint64, 7}},
 		{kind: Barrier, timeout: 9},
 		{kind: Checksum, timeout: 9},

@@ -130,11 +130,9 @@ func readBody(c *codec.Reader, op *Op) {
 	case Register:
 		op.list = c.Rest
 		skipDeclaration(c)
-	case Override, SetOptions:
+	case SetOptions:
 		op.list = c.Rest
-		if op.Kind == SetOptions {
-			ReadRevision(c)
-		}
+		ReadRevision(c)
 		ReadOptionSet(c)
 	}
 }
@@ -151,7 +149,7 @@ func (k Kind) hasMap() bool {
 // configures reports whether operations of this kind change options instead of entries.
 func (k Kind) configures() bool {
 	switch k {
-	case Declare, Register, Retire, Override, SetOptions:
+	case Declare, Register, Retire, SetOptions:
 		return true
 	}
 	return false

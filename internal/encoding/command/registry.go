@@ -159,13 +159,6 @@ func AppendRetire(dst []byte, timeout uint64, processes []Process) []byte {
 	return dst
 }
 
-// AppendOverride appends an Override.
-func AppendOverride(dst []byte, timeout uint64, m Target, options OptionSet) []byte {
-	m.Declared = false
-	dst = appendHeader(dst, Override, timeout, m)
-	return options.Append(dst)
-}
-
 // AppendSetOptions appends a SetOptions.
 func AppendSetOptions(dst []byte, timeout uint64, m Target, at Revision, options OptionSet) []byte {
 	m.Declared = false
@@ -191,11 +184,9 @@ func (op *Op) Processes() iter.Seq[Process] {
 	}
 }
 
-// OptionSet returns the options of an Override or a SetOptions, and the revision of the latter.
+// OptionSet returns the options and the revision of a SetOptions.
 func (op *Op) OptionSet() (options OptionSet, at Revision) {
 	c := codec.Reader{Rest: op.list}
-	if op.Kind == SetOptions {
-		at = ReadRevision(&c)
-	}
+	at = ReadRevision(&c)
 	return ReadOptionSet(&c), at
 }

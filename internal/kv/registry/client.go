@@ -11,16 +11,12 @@ package registry
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
 )
 
@@ -59,7 +55,7 @@ type State interface {
 	Registrations() map[fsm.MapID]fsm.Registration
 	// Changes returns a number that changes whenever a record does.
 	Changes() uint64
-	// OptionsAt returns the effective options of a map, and the log index at which they were read.
+	// OptionsAt returns the options of a map, and the log index at which they were read.
 	OptionsAt(fsm.MapID) (options command.OptionSet, index uint64)
 }
 
@@ -111,34 +107,4 @@ func (c *Client) Open(id fsm.MapID, options []command.Option, schemas ...uint32)
 		m.declare(options, schemas...)
 	}
 	return m
-}
-
-// Override overrides options of an existing map. Without options, it removes all overrides. parts are all partitions
-// if the map is partitioned, and otherwise nil.
-func (c *Client) Override(ctx context.Context, id fsm.MapID, options []command.Option, parts []Partition) error {
-	// Apply any outstanding registration or retirement first. If it were applied after the override, it
-	// would change the declared values, which cancels the override.
-	m := c.maps.get(id, c.metadata)
-	if m.needsRegistration(c.metadata.node.Process()) {
-		if err := m.register(ctx); err != nil {
-			return errs.NotSent(err)
-		}
-	}
-	if err := c.metadata.retireDeparted(ctx); err != nil {
-		return errs.NotSent(err)
-	}
-	outcome, err := c.metadata.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
-		target := command.Target{Type: id.Type, Name: id.Name}
-		return command.AppendOverride(dst, timeout, target, command.OptionSet{}.With(options...))
-	})
-	if err != nil {
-		return errs.NotSent(err)
-	}
-	if outcome.Code != command.Applied {
-		return fmt.Errorf("%w: map does not exist", errs.ErrNotFound)
-	}
-	results := panics.ForEach(parts, func(_ int, p Partition) error {
-		return errs.NotSent(c.metadata.pushOptions(ctx, id, p, len(parts)))
-	})
-	return errors.Join(results...)
 }

@@ -32,6 +32,13 @@ func maxEntries(n uint64) command.Option {
 
 func options(o ...command.Option) []command.Option { return o }
 
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // A group stands in for a Raft group: it applies each operation immediately, to one state machine that all
 // processes share.
 type group struct {
@@ -121,7 +128,7 @@ func (g *group) wantApplied(want ...command.Kind) {
 // wantOptions checks the effective options of a map.
 func (g *group) wantOptions(id fsm.MapID, want ...command.Option) {
 	g.t.Helper()
-	got := g.state.Registry.Registration(id).Options()
+	got := g.state.Registry.Registration(id).Declared
 	if got != (command.OptionSet{}).With(want...) {
 		g.t.Fatalf("the options are %v, want %v", got.List(), want)
 	}

@@ -152,7 +152,7 @@ func (r *reconciler) updatePartitions(ctx context.Context) error {
 		if !r.metadata.replicas.HasMap(id) {
 			continue
 		}
-		want := splitLimits(r.metadata.state.Registration(id).Options(), len(parts))
+		want := splitLimits(r.metadata.state.Registration(id).Declared, len(parts))
 		shard := fsm.MapID{Name: id.Name, Type: id.Type.EntryType()}
 		var stale []Partition
 		for _, p := range parts {

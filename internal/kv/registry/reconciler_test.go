@@ -162,6 +162,20 @@ func TestLeaderOfAPartitionCopiesTheOptionsAndDividesTheLimits(t *testing.T) {
 	})
 }
 
+func TestEachPartitionMayHoldAtLeastOneEntry(t *testing.T) {
+	run(t, func(t *testing.T, c *cluster) {
+		c.createPartitionedMap()
+		for _, p := range c.partitions {
+			p.leader = "a"
+		}
+		c.start("a").Open(partitioned, options(maxEntries(1)))
+		advance(time.Second)
+		for _, p := range c.partitions {
+			p.wantOptions(inPartition, maxEntries(1))
+		}
+	})
+}
+
 func TestOptionsAreNotCopiedToAPartitionWithoutTheMap(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		c.createMap(partitioned)

@@ -116,22 +116,21 @@ type Series struct {
 
 // Map describes a map and its options. Zero means that an option is not set.
 type Map struct {
-	Name          string   `json:"name"`
-	NameEscaped   string   `json:"name_escaped,omitempty"` // set if Escape changes the name
-	KeyType       string   `json:"key_type"`
-	ValueEncoding string   `json:"value_encoding"`
-	Partitioned   bool     `json:"partitioned"`
-	Entries       int      `json:"entries"`
-	Bytes         int64    `json:"bytes"`
-	TTL           int64    `json:"ttl_ms"`
-	MaxIdle       int64    `json:"max_idle_ms"`
-	RefreshAfter  int64    `json:"refresh_after_ms"`
-	MaxEntries    int64    `json:"max_entries"`
-	MaxBytes      int64    `json:"max_bytes"`
-	Policy        string   `json:"policy"`
-	Overridden    []string `json:"overridden,omitempty"` // JSON names of the overridden options
-	Hits          uint64   `json:"hits"`
-	Misses        uint64   `json:"misses"`
-	Evictions     uint64   `json:"evictions"`
-	Expirations   uint64   `json:"expirations"`
+	Name          string `json:"name"`
+	NameEscaped   string `json:"name_escaped,omitempty"` // set if Escape changes the name
+	KeyType       string `json:"key_type"`
+	ValueEncoding string `json:"value_encoding"`
+	Partitioned   bool   `json:"partitioned"`
+	Entries       int    `json:"entries"`
+	Bytes         int64  `json:"bytes"`
+	TTL           int64  `json:"ttl_ms"`
+	MaxIdle       int64  `json:"max_idle_ms"`
+	RefreshAfter  int64  `json:"refresh_after_ms"`
+	MaxEntries    int64  `json:"max_entries"`
+	MaxBytes      int64  `json:"max_bytes"`
+	Policy        string `json:"policy"`
+	Hits          uint64 `json:"hits"`
+	Misses        uint64 `json:"misses"`
+	Evictions     uint64 `json:"evictions"`
+	Expirations   uint64 `json:"expirations"`
 }

@@ -116,16 +116,9 @@ func TestLinksToMissingMapsAndKeys(t *testing.T) {
 	p.waitForText("escaped:!!!", "There is no such entry")
 }
 
-func TestChangingAMap(t *testing.T) {
+func TestClearingAMap(t *testing.T) {
 	m, p := openStock(t)
 	p.open("#maps?map=stock")
-	p.fill("#max-bytes", "a lot")
-	p.click("Change options")
-	p.waitForText("“a lot” is not valid")
-	p.fill("#max-bytes", "128 MiB")
-	p.fill("#ttl", "10 min")
-	p.click("Change options")
-	p.waitForText("Options changed", "128 MiB", "10 min")
 	p.click("Clear the map")
 	p.waitForText("This deletes 1 entry")
 	p.screenshot("dialog-clear")
@@ -138,12 +131,6 @@ func TestChangingAMap(t *testing.T) {
 	}
 }
 
-func TestEveryOfferedPolicyExists(t *testing.T) {
-	_, p := openStock(t)
-	p.open("#maps?map=stock")
-	p.waitFor(`[...document.querySelectorAll('#policy option')].map(o => o.value).join() === 'S3FIFO,LRU,NoEviction'`)
-}
-
 func TestMapWithMaxIdleHasNoTTL(t *testing.T) {
 	c, err := imdgo.New()
 	check(t, err)
@@ -153,11 +140,8 @@ func TestMapWithMaxIdleHasNoTTL(t *testing.T) {
 	check(t, m.Set(t.Context(), "ada", 1))
 	p := browse(t, serveConsole(t, c), 1440, 900)
 	p.open("#maps?map=sessions")
-	p.waitForText("30 min idle", "MaxIdle")
+	p.waitForText("30 min idle", "Clear the map")
 	p.waitFor("!document.body.innerText.includes('TTL')")
-	p.fill("#max-entries", "100")
-	p.click("Change options")
-	p.waitForText("Options changed", "100 entries", "30 min idle")
 }
 
 func TestLargeMapsAndValues(t *testing.T) {
