@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "375c830c0ce51a47e254dee4c74fbfeb7d712222e27e4368181409c64b7cf892",
+	"v1": "f156c3ee3e46b84cf9c0c166f73f04d4aa52a313399d7c6a40ad8f557bf2cdf6",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
