@@ -176,6 +176,11 @@ func WithMaxValueSize(bytes int) Option {
 // necessary. Allow eight times the memory budget. On a full disk, a node rejects writes or stops, and loses
 // no acknowledged write.
 //
+// A directory belongs to the host name or IP address, and the port, under which its node joined the cluster. New
+// rejects it under any other, and leaves it unchanged. A host name may resolve to a new IP address. So the port must
+// not be 0, and a dns: or srv: seed needs [WithAdvertiseAddr]. A cache without a port can open its directory on any
+// machine.
+//
 // Reads are unaffected. A write returns once a quorum has synced it to disk, and concurrent writes share a
 // sync. Close keeps the node in the cluster; [Cache.Leave] removes it and empties the directory.
 //

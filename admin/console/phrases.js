@@ -5,7 +5,6 @@ import { bytes, clock, int, duration } from './format.js'
 import { mapTitle } from './state.js'
 
 const PHRASES = {
-  address_unstable: 'has an address that another member may reuse',
   admin_listening: 'serves the management API',
   memory_budget_changed: 'has a new memory budget',
   memory_budget_unsafe: 'has a memory budget that may exceed its available memory',

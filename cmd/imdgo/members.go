@@ -33,13 +33,12 @@ func (r memberList) name(id string) string {
 
 // find returns the ID of the member that name identifies.
 func (r memberList) find(name string) (string, error) {
-	var ids, addresses, names []string
+	var ids, names []string
 	for _, m := range r.Members {
 		ids = append(ids, m.NodeID)
-		addresses = append(addresses, m.Address)
 		names = append(names, m.Name)
 	}
-	found := discovery.Find(ids, addresses, name)
+	found := discovery.Find(ids, name)
 	if len(found) != 1 {
 		return "", &problem{
 			Type: typeNotFound,

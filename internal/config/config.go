@@ -61,6 +61,9 @@ func (c *Config) Validate() error {
 	if err := c.Membership.validate(c.Members); err != nil {
 		return err
 	}
+	if err := c.checkStableAddress(); err != nil {
+		return err
+	}
 	if err := c.Security.validate(c.Members); err != nil {
 		return err
 	}

@@ -65,7 +65,7 @@ func Listen(c *Config) (node.Config, error) {
 		cfg.TLS = t
 	}
 	if len(c.Members) == 0 && c.Bind == "" && c.Advertise == "" {
-		cfg.Name = datadir.NoPort + discovery.DefaultPort
+		cfg.Name = datadir.NoPort
 		return cfg, nil
 	}
 	endpoints, err := discovery.Endpoints(host, c.Members, c.Bind, c.Advertise)
@@ -73,16 +73,16 @@ func Listen(c *Config) (node.Config, error) {
 		return cfg, errs.Invalidf("%w", err)
 	}
 	cfg.FixedAddress = endpoints[0].HasFixedPort()
+	if c.DataDir != "" && !cfg.FixedAddress {
+		return cfg, errs.Invalidf("WithDataDir needs an address that survives a restart: replace port 0 in %q",
+			endpoints[0].Name)
+	}
 	cfg.Listener, cfg.Name, err = discovery.Listen(cfg.Network.Listen, endpoints)
 	if err != nil {
 		return cfg, errs.Wrap("starting imdgo", "", err)
 	}
 	if err := c.checkPort(cfg.Listener.Addr()); err != nil {
 		return cfg, errors.Join(err, cfg.Listener.Close())
-	}
-	if c.DataDir != "" && !c.Membership.isStable(cfg.Name, c.Members) {
-		c.Logger.Warn("address may later be reused by another node with a data directory: set WithAdvertiseAddr "+
-			"to a stable name", "event", "address_unstable", "address", cfg.Name)
 	}
 	if len(cfg.Members) == 0 {
 		cfg.Members = []string{cfg.Name} // a node without seeds is its own only seed

@@ -1,8 +1,6 @@
 package config
 
 import (
-	"net"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -64,10 +62,12 @@ func (c *Config) MissingMembers(addresses []string) (expected int, names []strin
 	return len(c.Members), names
 }
 
-// isStable reports whether addr is likely to keep referring to this node. If a seed is dynamic (dns: or
-// srv:), IP addresses are assumed to be reused, so addr must be a host name.
-func (membershipSettings) isStable(addr string, seeds []string) bool {
-	host, _, _ := net.SplitHostPort(addr)
-	_, err := netip.ParseAddr(host)
-	return err != nil || !slices.ContainsFunc(seeds, discovery.IsDynamic)
+// checkStableAddress returns an error if a node with a data directory would take its address from a dns: or srv: seed.
+// Even with srv:, that is its IP address whenever DNS does not list the node yet.
+func (c *Config) checkStableAddress() error {
+	if c.DataDir != "" && c.Advertise == "" && slices.ContainsFunc(c.Members, discovery.IsDynamic) {
+		return errs.Invalidf("WithDataDir needs an address that survives a restart, which seeds %q do not provide: "+
+			"set WithAdvertiseAddr to a stable host name", c.Members)
+	}
+	return nil
 }

@@ -174,7 +174,7 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 	e := d.polled(seeds, p)
 	for _, row := range d.health.Table().Rows {
 		if row.IsVoter() {
-			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: validOrNone(row.ID()), Addr: row.Address,
+			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: validOrNone(row.ID()),
 				Silence: row.Silence, HasRefused: d.cfg.Pool.HasRefused(row.ID())})
 		}
 	}

@@ -127,7 +127,6 @@ func (ps *peers) observeConflicts(subject string, found ...Conflict) {
 // different cluster.
 func (ps *peers) observeForeignNode(other *Header) {
 	if len(other.Seeds) > 0 && len(ps.seedNames()) > 0 { // otherwise one node has yet to resolve its seeds
-		ps.cfg.Pool.MarkForeign(other.Name, other.Incarnation)
 		ps.observeConflicts(other.Name, newConflict("foreign_cluster",
 			"ignoring %s, whose seed list %q differs from this "+
 				"node's %q: to form one cluster, pass the same seeds to WithMembers on both",

@@ -59,7 +59,7 @@ func (m *Member) ObserveDuplicateAddress() {
 // always be checked again: this node can dial the duplicate only if their shared address resolves to it.
 func (m *Member) duplicateAddress() Conflict {
 	return newConflict("config_mismatch", "another process also has the address %s: give each process its own address "+
-		"with WithAdvertiseAddr", m.cfg.Address)
+		"with WithAdvertiseAddr", m.metadata.Name)
 }
 
 // addressWatcher detects whether this node's address resolves to a duplicate.
@@ -79,7 +79,7 @@ func (m *Member) watchAddress(ctx context.Context) {
 	}
 	m.driver.addressChecked.Store(true)
 	wait.Notify(m.leaderChanged)
-	_, err := netip.ParseAddrPort(m.cfg.Address)
+	_, err := netip.ParseAddrPort(m.metadata.Name)
 	isHostName := err != nil
 	duplicates := &m.cfg.Process.duplicates
 	for m.cfg.HasSeeds && (isHostName || duplicates.seenWithin(conflictTTL)) {
@@ -101,13 +101,13 @@ func (m *Member) watchAddress(ctx context.Context) {
 }
 
 func (w *addressWatcher) isSeed(ctx context.Context) bool {
-	return w.cfg.HasSeeds && slices.Contains(w.cfg.Seeds.Addresses(ctx, lookupInterval), w.cfg.Address)
+	return w.cfg.HasSeeds && slices.Contains(w.cfg.Seeds.Addresses(ctx, lookupInterval), w.metadata.Name)
 }
 
 // mayResolveElsewhere reports whether the address may resolve to another process. It queries only DNS,
 // because a connection costs a TLS handshake.
 func (w *addressWatcher) mayResolveElsewhere(ctx context.Context) bool {
-	ips := w.cfg.Seeds.Resolve(ctx, w.cfg.Address)
+	ips := w.cfg.Seeds.Resolve(ctx, w.metadata.Name)
 	if len(ips) > 0 && !slices.Equal(ips, w.ips) {
 		w.ips = ips
 		w.lastResponder = 0
@@ -124,7 +124,7 @@ func (w *addressWatcher) mayResolveElsewhere(ctx context.Context) bool {
 func (w *addressWatcher) check(ctx context.Context) {
 	dialCtx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
-	other, err := w.cfg.Pool.IdentifyAt(dialCtx, w.cfg.Address)
+	other, err := w.cfg.Pool.Identify(dialCtx, w.metadata.Name)
 	isOther := err == nil && other != w.metadata.Incarnation && w.isSeed(ctx) && !w.resolvesToSeveral(ctx)
 	isTaken := err == nil && w.detectDuplicate(dialCtx, other) && isOther
 	if ctx.Err() == nil {
@@ -146,7 +146,7 @@ func (w *addressWatcher) check(ctx context.Context) {
 // is the DNS name of a service with one container, which advertises that name. Then the service is scaled
 // out.
 func (w *addressWatcher) resolvesToSeveral(ctx context.Context) bool {
-	ips := w.cfg.Seeds.Resolve(ctx, w.cfg.Address)
+	ips := w.cfg.Seeds.Resolve(ctx, w.metadata.Name)
 	v4 := len(slices.DeleteFunc(slices.Clone(ips), netip.Addr.Is6))
 	return v4 > 1 || len(ips)-v4 > 1
 }
@@ -162,7 +162,7 @@ func (w *addressWatcher) detectDuplicate(ctx context.Context, other transport.In
 		w.lastResponder = other
 		w.isDuplicate = false
 	case other != w.lastResponder || (w.isDuplicate && w.metadata.Cluster() != 0):
-		name, err := w.cfg.Pool.NameAt(ctx, w.cfg.Address, other)
+		name, err := w.cfg.Pool.NameAt(ctx, w.metadata.Name, other)
 		if err != nil {
 			return other == w.lastResponder
 		}

@@ -90,16 +90,3 @@ func (l *local) header() Header {
 		BootstrapQuorum:  l.cfg.BootstrapQuorum,
 	}
 }
-
-// movedMembers maps the name of each member that changed its address to its current address.
-func (l *local) movedMembers() (addrs map[string]string) {
-	for _, s := range l.metadata.Servers() { // Servers.Names would allocate for every response
-		if name, _, err := transport.NodeID(s.ID).Split(); err == nil && l.cfg.Pool.DialAddr(name) != name {
-			if addrs == nil {
-				addrs = make(map[string]string)
-			}
-			addrs[name] = l.cfg.Pool.DialAddr(name)
-		}
-	}
-	return addrs
-}

@@ -111,11 +111,6 @@ func (ps *peers) acceptResponse(addr string, from rpc.Sender, r *ResponseHeader)
 		// A response can arrive after this incarnation has stopped, and must not affect the next one.
 		ps.cfg.Process.Replaced.addUnlessDone(ps.metadata.Context(), r.ReplacedClusters)
 		ps.recordSplitBrain(r.SplitBrain...)
-		for name, moved := range r.MovedMembers {
-			if name != ps.metadata.Name {
-				ps.cfg.Pool.SuggestDialAddr(name, moved)
-			}
-		}
 	}
 	return nil
 }

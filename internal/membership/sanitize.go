@@ -3,7 +3,6 @@ package membership
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -18,7 +17,6 @@ func (h *ResponseHeader) sanitize() error {
 		return fmt.Errorf("cache entry version %d is out of range", h.HighestVersion)
 	}
 	h.Reason = transport.Sanitize(h.Reason)
-	maps.DeleteFunc(h.MovedMembers, func(_, addr string) bool { return transport.CheckAddress(addr) != nil })
 	return nil
 }
 

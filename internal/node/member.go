@@ -92,12 +92,6 @@ func (c *currentMember) isKnownServer(ctx context.Context, server transport.Node
 	return m != nil && m.IsKnownServer(ctx, server, mayQuery)
 }
 
-// isMember reports whether a node is in the configuration; see [rpc.Config.IsMember].
-func (c *currentMember) isMember(id transport.NodeID) bool {
-	m := c.Load()
-	return m != nil && m.IsMember(id)
-}
-
 // disconnected reports a broken connection; see [rpc.Config.OnDisconnect].
 func (c *currentMember) disconnected() {
 	if m := c.Load(); m != nil {

@@ -122,7 +122,7 @@ func (n *Node) Process() command.Process {
 }
 
 // IsPredecessor reports whether p is another process that has used this node's address. With a data directory, it is
-// always false: p may then be a member that has moved, and a restarted process keeps its member ID anyway.
+// always false, because a restarted process keeps its member ID.
 func (n *Node) IsPredecessor(p command.Process) bool {
 	addr, _, err := transport.NodeID(p.Member).Split()
 	return err == nil && addr == n.cfg.Name && p.Origin != n.metadata.Origin && n.cfg.DataDir == ""

@@ -1,7 +1,11 @@
 package integration
 
 import (
+	"bytes"
+	"maps"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -9,115 +13,189 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// restartAt restarts a killed node with its data directory at a new address.
-func restartAt(c *imdgotest.Cluster, dir, from, to string, opts ...imdgo.Option) *imdgotest.Node {
-	return c.Start(to, append(opts, imdgo.WithDataDir(filepath.Join(dir, from)))...)
+// fillDirectory runs a single node on a new data directory, and sets "k" to "v" in a replicated and a partitioned map.
+func fillDirectory(t *testing.T, opts ...imdgo.Option) (dir string) {
+	t.Helper()
+	dir = t.TempDir()
+	c, m := openDirectory(t, dir, opts...)
+	ok(t, c.Set("k", "v"))
+	ok(t, m.Set(ctx, "k", "v"))
+	ok(t, c.Close())
+	return dir
 }
 
-func TestNodeWithDataDirectoryRestartsAtNewAddress(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
-		for i, name := range []string{c.Followers()[0].Name, c.Leader().Name} {
-			key := name + " is away"
-			id := c.Node(name).Cache.Stats().NodeID
-			c.Kill(name)
-			time.Sleep(time.Second)
-			ok(t, c.Leader().Cache.Set(key, "v"))
-			moved := restartAt(c, dir, name, "moved-"+name)
-			ok(t, moved.Cache.WaitReady(ctx))
-			wantGet(t, key, "v", moved)
-			if now := moved.Cache.Stats().NodeID; now != id {
-				t.Errorf("NodeID changed from %s to %s", id, now)
-			}
-			time.Sleep(3 * time.Second)
-			members := c.Leader().Cache.Cluster().Members()
-			if len(members) != 3 {
-				t.Fatalf("move %d: %d members, want 3: %+v", i, len(members), members)
-			}
-			for _, m := range members {
-				if m.NodeID == id && (m.Address != "moved-"+name+":6701" || m.Error != "") {
-					t.Errorf("leader reports %+v, want the new address and no error", m)
-				}
-			}
-		}
-	})
+func openDirectory(t *testing.T, dir string, opts ...imdgo.Option) (*imdgo.Cache,
+	*imdgo.PartitionedMap[string, string]) {
+	t.Helper()
+	c := newSingleNode(t, append(opts, imdgo.WithDataDir(dir), imdgo.WithPartitionCount(8))...)
+	ok(t, c.WaitReady(ctx))
+	m, err := imdgo.OpenPartitionedMap[string, string](c, "partitioned")
+	ok(t, err)
+	return c, m
 }
 
-// A new node takes the address, and so the name, of a dead one, which then returns at another address.
-func TestReplacedNodeRejoinsFromNewAddress(t *testing.T) {
-	t.Parallel()
-	for _, name := range []string{"n1", "n3"} { // the first dials the others, and the last is dialed
-		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
-			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
-				c.Kill(name)
-				successor := c.Start(name, imdgo.WithDataDir(filepath.Join(dir, "successor")))
-				ok(t, successor.Cache.WaitReady(ctx))
-				ok(t, successor.Cache.Set("k", "v"))
-				moved := restartAt(c, dir, name, "moved")
-				c.WaitReady()
-				wantLinearizable(t, "k", "v", moved)
-			})
-		})
+// wantDirectoryResumes checks that a node finds the entries of [fillDirectory] in dir.
+func wantDirectoryResumes(t *testing.T, dir string, opts ...imdgo.Option) {
+	t.Helper()
+	c, m := openDirectory(t, dir, opts...)
+	if got, _ := c.Get("k"); got != "v" {
+		t.Errorf("the replicated entry is %v, want v", got)
+	}
+	if got, err := m.GetEntry(ctx, "k", imdgo.Linearizable); got.Value != "v" {
+		t.Errorf("the partitioned entry is %q, %v; want v", got.Value, err)
 	}
 }
 
-// All nodes stop and restart at new addresses, some of which belonged to other nodes.
-func TestAllNodesRestartAtNewAddresses(t *testing.T) {
+// wantDirectoryRejected checks that New fails with the given advice, and changes no file of [fillDirectory].
+func wantDirectoryRejected(t *testing.T, dir, advice string, opts ...imdgo.Option) {
+	t.Helper()
+	names, before := readFiles(t, dir)
+	if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(name, "partitions/") }) {
+		t.Fatalf("the directory holds no partition: %q", names)
+	}
+	c, err := imdgo.New(append(opts, imdgo.WithDataDir(dir))...)
+	if err == nil {
+		ok(t, c.Close())
+		t.Fatalf("New succeeded, want the advice %q", advice)
+	}
+	if !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), advice) {
+		t.Errorf("New = %v, want the directory's path and %q", err, advice)
+	}
+	if _, after := readFiles(t, dir); !maps.EqualFunc(before, after, bytes.Equal) {
+		t.Error("New changed the directory that it rejected")
+	}
+}
+
+// listenAt returns the options of a single node on a network of its own.
+func listenAt(t *testing.T, host, port string) []imdgo.Option {
+	network := imdgotest.NewCluster(t, 0).Net().Node(host)
+	return []imdgo.Option{imdgo.WithNetwork(network), imdgo.WithBindAddr(host + ":" + port), imdgo.WithInsecure()}
+}
+
+func TestDataDirectoryBelongsToOneAddress(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := fillDirectory(t, listenAt(t, "a", "6701")...)
+		const advice = `WithAdvertiseAddr("a:6701"), or remove the directory`
+		wantDirectoryRejected(t, dir, advice, listenAt(t, "b", "6701")...)
+		wantDirectoryRejected(t, dir, advice, listenAt(t, "a", "6702")...)
+		wantDirectoryRejected(t, dir, advice)
+		wantDirectoryResumes(t, dir, listenAt(t, "a", "6701")...)
+	})
+}
+
+func TestDataDirectoryOfCacheWithoutPort(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dir := fillDirectory(t)
+		wantDirectoryRejected(t, dir, "omit WithMembers, WithBindAddr and", listenAt(t, "a", "6701")...)
+		elsewhere := t.TempDir()
+		ok(t, os.CopyFS(elsewhere, os.DirFS(dir)))
+		wantDirectoryResumes(t, elsewhere)
+	})
+}
+
+func TestDataDirectoryServesAnotherAddressAfterLeave(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
 		ok(t, c.Leader().Cache.Set("k", "v"))
-		settle()
-		for _, n := range c.Nodes() {
-			c.Kill(n.Name)
-		}
-		members := imdgo.WithMembers("n2", "n3", "n4")
-		restartAt(c, dir, "n1", "n2", members)
-		restartAt(c, dir, "n2", "n3", members)
-		restartAt(c, dir, "n3", "n4", members)
-		c.WaitReady()
-		wantGet(t, "k", "v", c.Nodes()...)
-		if id := c.Node("n2").Cache.Stats().NodeID; !strings.HasPrefix(id, "n1:") {
-			t.Errorf("NodeID of the node that moved from n1 = %s", id)
-		}
+		ok(t, c.Node("n3").Cache.Leave(ctx))
+		n4 := c.Start("n4", imdgo.WithDataDir(filepath.Join(dir, "n3")))
+		ok(t, n4.Cache.WaitReady(ctx))
+		wantGet(t, "k", "v", n4)
 	})
 }
 
-// A node that moves keeps its old address as its name. A node of another deployment that starts there must not displace
-// its connections, even if the handshake cannot tell the deployments apart.
-func TestOldAddressOfMovedNodePassesToAnotherDeployment(t *testing.T) {
+// statefulSet runs the pods a, b and c, which keep their host names and data directories, but not their IP addresses.
+type statefulSet struct {
+	*imdgotest.Cluster
+	dns fakeResolver
+	dir string
+}
+
+// publish sets the DNS records of the three pods.
+func (s *statefulSet) publish(a, b, c string) {
+	s.dns.set("a", a)
+	s.dns.set("b", b)
+	s.dns.set("c", c)
+	s.dns.set("shop", a, b, c)
+}
+
+func (s *statefulSet) start(host, ip string) *imdgotest.Node {
+	return s.Start(ip, imdgo.WithAdvertiseAddr(host), imdgo.WithDataDir(filepath.Join(s.dir, host)))
+}
+
+func (s *statefulSet) nodeIDs() (ids []string) {
+	for _, n := range s.Nodes() {
+		ids = append(ids, n.Cache.Stats().NodeID)
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+// DNS is stale for a minute, during which a pod's host name may lead to another node. No pod counts as lost.
+func TestHostNameKeepsDataDirectoryAtNewIPAddress(t *testing.T) {
+	testtier.Standard(t)
 	t.Parallel()
-	for name, distinct := range map[string][]imdgo.Option{
-		"other cluster name": {imdgo.WithClusterName("staging")},
-		"other secret":       {imdgo.WithSecret(strings.Repeat("a secret for staging ", 2))},
-		"only other seeds":   nil,
+	const staleFor = time.Minute
+	for name, restart := range map[string]func(*statefulSet){
+		"one pod": func(s *statefulSet) {
+			s.Kill(pod(1))
+			s.start("a", pod(4))
+			time.Sleep(staleFor)
+			s.publish(pod(4), pod(2), pod(3))
+		},
+		"all pods, at each other's addresses": func(s *statefulSet) {
+			for _, n := range s.Nodes() {
+				s.Kill(n.Name)
+			}
+			s.start("a", pod(2))
+			s.start("b", pod(3))
+			s.start("c", pod(1))
+			time.Sleep(staleFor)
+			s.publish(pod(2), pod(3), pod(1))
+		},
+		"two pods, whose addresses pass to another deployment": func(s *statefulSet) {
+			for _, ip := range pods(1, 2) {
+				s.Kill(ip)
+				s.Start(ip, imdgo.WithClusterName("staging"), imdgo.WithMembers(pods(1, 2)...))
+			}
+			s.start("a", pod(4))
+			s.start("b", pod(5))
+			time.Sleep(staleFor)
+			s.publish(pod(4), pod(5), pod(3))
+			s.Kill(pod(1))
+			s.Kill(pod(2))
+		},
 	} {
-		t.Run(name, func(t *testing.T) {
-			dir := t.TempDir()
-			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 2, imdgotest.WithDataDirs(dir))
-				ok(t, c.Leader().Cache.Set("k", "v"))
-				ok(t, c.Leader().Cache.Cluster().TransferLeadership(ctx, c.Node("n2").Cache.Stats().NodeID))
-				c.Delay("n2", "n1", 10*time.Millisecond)
-				c.Delay("n2", "moved", 30*time.Millisecond)
-				c.Kill("n1")
-				_ = c.Node("n2").Cache.Set("uncommitted", "v") // only n2 can win an election now
-				c.Start("n1", append(distinct, imdgo.WithMembers("n1", "y", "z"), imdgo.WithDataDir(t.TempDir()))...)
-				time.Sleep(5 * time.Second)
-				moved := restartAt(c, dir, "n1", "moved")
-				time.Sleep(5 * time.Second)
-				wantLinearizable(t, "k", "v", moved)
-				c.Kill("n1")
-				time.Sleep(5 * time.Second)
-				wantLinearizable(t, "k", "v", moved)
+		for _, seeds := range []string{"a b c", "dns:shop"} {
+			t.Run(name+", seeds "+seeds, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					s := &statefulSet{dir: t.TempDir()}
+					s.Cluster = imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithResolver(&s.dns),
+						imdgo.WithMembers(strings.Fields(seeds)...), imdgo.WithBootstrapQuorum(2),
+						imdgo.WithClusterName("shop")))
+					s.publish(pod(1), pod(2), pod(3))
+					s.start("a", pod(1))
+					s.start("b", pod(2))
+					s.start("c", pod(3))
+					s.WaitReady()
+					ok(t, s.Leader().Cache.Set("k", "v"))
+					before := s.nodeIDs()
+
+					restart(s)
+					s.WaitReady()
+					wantGet(t, "k", "v", s.Nodes()...)
+					if after := s.nodeIDs(); !slices.Equal(after, before) {
+						t.Errorf("the node IDs changed from %q to %q", before, after)
+					}
+				})
 			})
-		})
+		}
 	}
 }

@@ -77,7 +77,7 @@ func TestDirectoryOfLaterRelease(t *testing.T) {
 	c, err := imdgo.New(imdgo.WithDataDir(path))
 	ok(t, err)
 	ok(t, errors.Join(c.Set("a", 1), c.Close()))
-	dir, err := datadir.Open(path, datadir.NoPort+"1", "", "v1.5.0")
+	dir, err := datadir.Open(path, datadir.NoPort, "", "v1.5.0")
 	ok(t, err)
 	ok(t, errors.Join(dir.RaiseProtocolVersion(protocol.Newest+1), dir.Close()))
 	for range 2 {

@@ -46,7 +46,8 @@ func (d *deployment) add() *imdgotest.Node {
 	d.pods = append(d.pods, pod(d.started))
 	d.dns.set("shop-cache", slices.Clone(d.pods)...)
 	if d.dataDirs != "" {
-		return d.Start(pod(d.started), imdgo.WithDataDir(filepath.Join(d.dataDirs, pod(d.started))))
+		return d.Start(pod(d.started), imdgo.WithAdvertiseAddr(pod(d.started)),
+			imdgo.WithDataDir(filepath.Join(d.dataDirs, pod(d.started))))
 	}
 	return d.Start(pod(d.started))
 }

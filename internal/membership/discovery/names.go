@@ -26,27 +26,26 @@ func Names(ids []string) func(id string) string {
 	}
 }
 
-// Find returns the IDs of the members that match name. ids and addresses are parallel slices. name is
-// compared with the IDs first, then with the display names from [Names], and then with parts of the
-// addresses. Because of that order, a display name always finds the member that it stands for.
-func Find(ids, addresses []string, name string) (found []string) {
+// Find returns the member IDs that match name. name is compared with the IDs first, then with the display names from
+// [Names], and then with parts of the addresses. Because of that order, a display name always finds the member that it
+// stands for.
+func Find(ids []string, name string) (found []string) {
 	if name == "" {
 		return nil
 	}
 	short := Names(ids)
-	for _, forms := range []func(i int) []string{
-		func(i int) []string { return []string{ids[i]} },
-		func(i int) []string { return []string{short(ids[i])} },
-		func(i int) []string {
-			host, _, _ := net.SplitHostPort(addresses[i])
-			address := transport.TrimIncarnation(ids[i])
+	for _, forms := range []func(id string) []string{
+		func(id string) []string { return []string{id} },
+		func(id string) []string { return []string{short(id)} },
+		func(id string) []string {
+			address := transport.TrimIncarnation(id)
 			full, port, _ := net.SplitHostPort(address)
 			label := firstLabel(full)
-			return []string{addresses[i], host, address, addressOf(ids[i]), full, label, label + ":" + port}
+			return []string{address, addressOf(id), full, label, label + ":" + port}
 		},
 	} {
-		for i, id := range ids {
-			if slices.Contains(forms(i), name) {
+		for _, id := range ids {
+			if slices.Contains(forms(id), name) {
 				found = append(found, id)
 			}
 		}

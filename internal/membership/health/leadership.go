@@ -133,7 +133,7 @@ func (l *leadership) syncMembers() {
 			known = append(known, l.inherit(id))
 		}
 		m := known[i]
-		l.setAddressAndRole(&m.Row, servers)
+		setAddressAndRole(&m.Row, servers)
 		if id == l.cfg.Metadata.ID() {
 			m.Role = monitor.RoleLeader
 		}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/telemetry/eventlog"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -31,7 +32,6 @@ type tableRecord struct {
 // memberRecord is a [Row] on the wire. It omits LastSeen, which the receiver derives from Silent by its own clock.
 type memberRecord struct {
 	ID       string `msgpack:"id"`
-	Address  string `msgpack:"address"`
 	IsVoter  bool   `msgpack:"isVoter"`
 	IsLeader bool   `msgpack:"isLeader"`
 	State    string `msgpack:"state"`
@@ -94,7 +94,6 @@ func (t *tableRecord) table() *Table {
 func (r *Row) record() memberRecord {
 	return memberRecord{
 		ID:          r.NodeID,
-		Address:     r.Address,
 		IsVoter:     r.IsVoter(),
 		IsLeader:    r.Role == monitor.RoleLeader,
 		State:       r.State,
@@ -129,7 +128,7 @@ func (m *memberRecord) row() Row {
 	return Row{
 		Member: monitor.Member{
 			NodeID:      m.ID,
-			Address:     m.Address,
+			Address:     transport.TrimIncarnation(m.ID),
 			Role:        role,
 			State:       m.State,
 			Version:     m.Release,

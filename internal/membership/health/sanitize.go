@@ -94,7 +94,7 @@ func sanitizeStruct(v reflect.Value) {
 		s.State = transport.Sanitize(s.State)
 	case *memberRecord:
 		s.Mismatches = s.Mismatches[:min(len(s.Mismatches), MaxPartitions+1)]
-		for _, text := range []*string{&s.ID, &s.Address, &s.Error, &s.Release, &s.Zone, &s.State, &s.SlowReason} {
+		for _, text := range []*string{&s.ID, &s.Error, &s.Release, &s.Zone, &s.State, &s.SlowReason} {
 			*text = transport.Sanitize(*text)
 		}
 	case *ReplicaStats:

@@ -41,7 +41,6 @@ type Pool interface {
 	Call(ctx context.Context, addr string, to rpc.Recipient, body rpc.Body) ([]byte, error)
 	FramesReceived(addr string) (frames uint64, from transport.Incarnation)
 	Identify(ctx context.Context, addr string) (transport.Incarnation, error)
-	DialAddr(addr string) string
 }
 
 // Process supplies the statistics and events for this node's report.
@@ -62,8 +61,6 @@ type Config struct {
 	Metadata MetadataGroup
 	Pool     Pool
 	Reporter Process
-	// Address is the address that other nodes dial.
-	Address string
 	// MemberInfo describes this node as a member.
 	MemberInfo func() MemberInfo
 	// OnReport is called on the leader for each report that it receives.
@@ -244,7 +241,7 @@ func (tr *Tracker) UpdateLeaderless(status func(addr string) (transport.Incarnat
 	servers := tr.cfg.Metadata.Servers()
 	for _, id := range servers.IDs() {
 		row := previous.Row(id)
-		tr.setAddressAndRole(&row, servers)
+		setAddressAndRole(&row, servers)
 		row.Health = Healthy
 		row.Error = ""
 		row.SlowReason = ""
@@ -270,13 +267,10 @@ func (tr *Tracker) UpdateLeaderless(status func(addr string) (transport.Incarnat
 }
 
 // setAddressAndRole sets the address and the role in a member's row.
-func (tr *Tracker) setAddressAndRole(row *Row, servers group.Servers) {
+func setAddressAndRole(row *Row, servers group.Servers) {
 	id := row.ID()
-	row.Address = tr.cfg.Pool.DialAddr(id.Name())
+	row.Address = id.Name()
 	row.Role = monitor.RoleNonVoter
-	if id == tr.cfg.Metadata.ID() {
-		row.Address = tr.cfg.Address
-	}
 	if servers.IsVoter(id) {
 		row.Role = monitor.RoleFollower
 	}

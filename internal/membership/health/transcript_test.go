@@ -205,7 +205,7 @@ func (w *world) do(verb string, args []string) (effects []string) {
 
 func (w *world) start(name string) {
 	n := &node{Node: w.net.Add(w.t, name+":1"), w: w, name: name, events: eventlog.New(uint64(name[0]))}
-	n.tracker = New(Config{Metadata: n, Pool: n, Reporter: n, Address: name + ":1", Now: time.Now,
+	n.tracker = New(Config{Metadata: n, Pool: n, Reporter: n, Now: time.Now,
 		Log: hclog.NewNullLogger(),
 		MemberInfo: func() MemberInfo {
 			state, _ := n.state.Load().(string)

@@ -54,7 +54,7 @@ type (
 	Join struct{ Leader transport.NodeID }
 	// Sync obtains a snapshot and the cluster time from the leader, if the node lacks them.
 	Sync Join
-	// CompareSettings exchanges settings and changed addresses with the leader. It yields no result.
+	// CompareSettings exchanges settings with the leader. It yields no result.
 	CompareSettings Join
 	// CatchUp is like CompareSettings, and then waits briefly for the log to reach the leader's commit index. It has
 	// no result if the leader does not respond.

@@ -33,7 +33,7 @@
 //	Resuming       Stopped        another did
 //	Joining        CatchingUp     it knows a leader
 //	Joining        Leaderless     it knows no leader, and is in the configuration, or was until the last entries
-//	Joining        Stopped        no leader makes contact, the bootstrapper is gone, or it has moved and was removed
+//	Joining        Stopped        no leader makes contact, or the bootstrapper is gone
 //	CatchingUp     Active         it holds the state and the time, and is a voter or not needed as one
 //	CatchingUp     Leaderless     it loses the leader
 //	CatchingUp     Joining        it loses the leader, and is not in the configuration

@@ -63,7 +63,7 @@ func TestPresumedLost(t *testing.T) {
 		s.cfg.DeadTimeout, s.cfg.Durable, tt.Addr = time.Second, tt.durable, "a"
 		p := Polled{
 			Responses: []Response{tt.Response, s.response(restarted(c1), Peer{})},
-			Voters:    []VoterHealth{{ID: a1, Addr: "a", Silence: time.Minute}},
+			Voters:    []VoterHealth{{ID: a1, Silence: time.Minute}},
 		}
 		s.send(p)
 		s.wait(recoveryTimeout + 1)
@@ -108,8 +108,8 @@ func TestYoungerClusterCountsItsOwnVoters(t *testing.T) {
 	expect(t, "state", s.Status().State, Stopped)
 }
 
-// With data directories, the member whose address another node has taken may run elsewhere, and know more.
-func TestSurvivorAwaitsMovedMember(t *testing.T) {
+// With data directories, a member whose host name leads to another node may still run, and know more.
+func TestSurvivorAwaitsMemberWithStaleDNSRecord(t *testing.T) {
 	for durable, want := range map[bool]State{false: Recovering, true: Leaderless} {
 		s := newSubject("ab", a1, b1)
 		s.cfg.Durable, s.Members = durable, []transport.NodeID{a1, b1, c1}

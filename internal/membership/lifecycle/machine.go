@@ -40,12 +40,9 @@ func (s State) String() string {
 // Config holds what is constant during an incarnation.
 type Config struct {
 	Policy
-	Self    transport.NodeID
-	Cluster transport.ClusterID // from the data directory or a recovery; otherwise 0
-	HasLog  bool                // the replica started from an existing log
-	// Address is the node's current address, which names its next incarnation. It differs from Self.Name if the
-	// node moved with its data directory.
-	Address     string
+	Self        transport.NodeID
+	Cluster     transport.ClusterID // from the data directory or a recovery; otherwise 0
+	HasLog      bool                // the replica started from an existing log
 	Zone        string
 	Durable     bool          // the node uses a data directory, so the others should too
 	InSeeds     bool          // the seed list contains Self.Name

@@ -33,7 +33,7 @@ func newSubject(seeds string, voters ...transport.NodeID) *subject {
 		Seeds: letters(seeds), SeedAddrs: letters(seeds), Members: voters, Voters: voters, HasState: true,
 		AddressChecked: true, NewIncarnation: restarted(b1).Incarnation(), NewCluster: 9, Successor: 8,
 	}}
-	cfg := Config{Policy: NewPolicy(SeedConfig{Len: len(seeds), MaxVoters: 5}), Self: b1, Address: "b", InSeeds: true}
+	cfg := Config{Policy: NewPolicy(SeedConfig{Len: len(seeds), MaxVoters: 5}), Self: b1, InSeeds: true}
 	if len(voters) > 0 {
 		cfg.Cluster, s.LastLog = 7, protocol.LogPosition{Index: 5, Term: 1}
 	}
@@ -105,18 +105,14 @@ func TestStoppedNodeRejectsRequests(t *testing.T) {
 	expect(t, "Tick", s.send(Tick{}), nil)
 }
 
-// A node that has applied its own removal normally rejoins as it is. One that has moved first takes a new name, because
-// another node may have its old address.
-func TestRemovedNodeRejoinsOnlyUnderItsAddress(t *testing.T) {
-	for address, want := range map[string]State{"b": Joining, "x": Stopped} {
-		s := newSubject("abc", a1, b1, c1)
-		s.cfg.Address = address
-		s.Members = []transport.NodeID{a1, restarted(b1), c1}
-		s.Voters = s.Members
-		actions := s.round(s.response(a1, Peer{Cluster: 7, Leader: a1}))
-		expect(t, "the state at "+address, s.state, want)
-		expect(t, "a join from "+address, has[Join](actions), want == Joining)
-	}
+// A node that has applied its own removal rejoins as the same incarnation.
+func TestRemovedNodeRejoins(t *testing.T) {
+	s := newSubject("abc", a1, b1, c1)
+	s.Members = []transport.NodeID{a1, restarted(b1), c1}
+	s.Voters = s.Members
+	actions := s.round(s.response(a1, Peer{Cluster: 7, Leader: a1}))
+	expect(t, "state", s.state, Joining)
+	expect(t, "joins", has[Join](actions), true)
 }
 
 func TestPollDelays(t *testing.T) {

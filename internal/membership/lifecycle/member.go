@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"time"
-
-	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
 const (
@@ -88,7 +86,7 @@ func (m *Machine) followRaft(t Tick) bool {
 }
 
 func (m *Machine) addressTaken() string {
-	return fmt.Sprintf("this node's address %s resolves to another process", m.cfg.Address)
+	return fmt.Sprintf("this node's address %s resolves to another process", m.cfg.Self.Name())
 }
 
 // join requests to join the cluster of member. It enters the cluster first, because the leader's first Raft message
@@ -111,12 +109,9 @@ func (m *Machine) stepJoining(e Event) {
 		}
 	case Polled:
 		s := m.survey(&e)
-		hasMoved := m.cfg.Address != m.cfg.Self.Name()
 		madeProgress := m.local.Leader != "" || m.isMember() // Raft did, during the poll
 		hasSilentMember := slices.ContainsFunc(names(m.local.Members), s.isSilent)
 		switch r, ok := s.find(s.followsOwnLeader); {
-		case hasMoved && !madeProgress && m.wasRemoved(s):
-			m.restart(errs.ErrRemoved) // under its old name, it would replace the node that now has that address
 		case ok:
 			m.join(r)
 		case madeProgress:

@@ -203,7 +203,7 @@ func (m *Machine) finishRecovery(members []Peer) error {
 func (m *Machine) recover(r Recover, members []Peer) {
 	m.recoveredAs = m.attempt.NextIncarnation
 	m.nextPromise = promise{}
-	r.Configuration = m.cfg.initialConfiguration(transport.NewNodeID(m.cfg.Address, m.recoveredAs), members)
+	r.Configuration = m.cfg.initialConfiguration(transport.NewNodeID(m.cfg.Self.Name(), m.recoveredAs), members)
 	r.Survivors = append([]transport.NodeID{m.cfg.Self}, idsOf(m.attempt.consenters)...)
 	m.become(Stopped, "recovering as cluster "+r.Cluster.String())
 	m.emit(r)

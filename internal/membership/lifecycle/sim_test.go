@@ -174,7 +174,7 @@ func (n *node) reincarnate(reserved transport.Incarnation) {
 
 func (w *world) startMachine(n *node, previous *Machine) {
 	n.machine = *New(w.now, Config{
-		Policy: n.policy, Self: n.ID, Address: n.ID.Name(), Cluster: n.cluster, HasLog: n.log.last.Index > 0,
+		Policy: n.policy, Self: n.ID, Cluster: n.cluster, HasLog: n.log.last.Index > 0,
 		InSeeds: slices.Contains(n.seeds, n.ID.Name()), HasSeeds: len(n.seeds) > 0,
 		Durable: n.durable, DeadTimeout: n.deadTimeout,
 	}, previous)
@@ -349,7 +349,7 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 		p.Responses = append(p.Responses, r)
 	}
 	for _, id := range n.log.voters {
-		if v := (VoterHealth{ID: id, Addr: id.Name()}); members {
+		if v := (VoterHealth{ID: id}); members {
 			if id != n.ID && p.at(id.Name()).ID != id {
 				v.Silence = w.now.Sub(n.machine.leaderlessSince)
 			}

@@ -89,7 +89,7 @@ func (s *survey) countVoters(cluster transport.ClusterID, voters []transport.Nod
 }
 
 // isLost reports whether a voter will never vote in the cluster again. With data directories, another node at its
-// address proves nothing, because the voter may have moved.
+// address proves nothing, because the DNS record of the voter's host name may be stale.
 func (s *survey) isLost(cluster transport.ClusterID, voter transport.NodeID) bool {
 	switch r := s.at(voter.Name()); {
 	case slices.Contains(s.presumedLost, voter): // it exited, or DeadTimeout expired
@@ -112,7 +112,7 @@ func (s *survey) isLost(cluster transport.ClusterID, voter transport.NodeID) boo
 }
 
 // isSilent reports whether addr may belong to a node that holds a log, but did not respond. With a data directory, a
-// process that has exited may return, or may have moved.
+// process that has exited may return, and its host name may then resolve to another IP address.
 func (s *survey) isSilent(addr string) bool {
 	o := s.at(addr).Outcome
 	hasExited := o == Refused || o == Taken || slices.Contains(names(s.exitedVoters()), addr)
@@ -251,7 +251,7 @@ func (s *survey) exitedVoters() (exited []transport.NodeID) {
 		return nil
 	}
 	for _, v := range s.Voters {
-		outcome := s.at(v.Addr).Outcome
+		outcome := s.at(v.ID.Name()).Outcome
 		if outcome == Refused || (outcome == Silent && v.HasRefused) {
 			exited = append(exited, v.ID)
 		}
@@ -295,7 +295,7 @@ func (s *survey) isDispensable(v VoterHealth) bool {
 	}
 	// While the seeds are being changed, each half of the cluster may be a quorum of its own list.
 	seedsChanging := slices.ContainsFunc(s.Voters, s.isNonSeed)
-	return s.cfg.silentSeedsAreLost && (s.at(v.Addr).Outcome == Refused || !seedsChanging)
+	return s.cfg.silentSeedsAreLost && (s.at(v.ID.Name()).Outcome == Refused || !seedsChanging)
 }
 
 // isGone reports whether the survivors may drop their data for lack of a silent voter.
@@ -308,15 +308,17 @@ func (s *survey) isGone(v VoterHealth) bool {
 	case !s.isNonSeed(v): // a seed is expected to return
 		return false
 	default: // if any node may vote, it may be part of a quorum behind a network partition
-		return s.at(v.Addr).Outcome == Refused || !s.cfg.AnyMayVote
+		return s.at(v.ID.Name()).Outcome == Refused || !s.cfg.AnyMayVote
 	}
 }
 
-func (s *survey) isNonSeed(v VoterHealth) bool { return !slices.Contains(s.local.SeedAddrs, v.Addr) }
+func (s *survey) isNonSeed(v VoterHealth) bool {
+	return !slices.Contains(s.local.SeedAddrs, v.ID.Name())
+}
 
 // hasLostAddress reports whether another process has the address of a voter.
 func (s *survey) hasLostAddress(v VoterHealth) bool {
-	r := s.at(v.Addr)
+	r := s.at(v.ID.Name())
 	return r.Outcome == Taken || (r.ID.Incarnation() != 0 && r.ID.Incarnation() != v.ID.Incarnation())
 }
 

@@ -12,8 +12,7 @@
 //     else in the directory. The node then removes the old files, creates raft.db and starts Raft.
 //     If the process exits before joining a cluster, the next one starts another incarnation. Only
 //     partition files can survive that; see [Dir.Invalidate].
-//   - The identity keeps the incarnation's original address. If the node restarts at another
-//     address, the other nodes still know it by the old one.
+//   - The other nodes know an incarnation by its address, so a directory with data is an error at any other.
 //   - The cluster ID is recorded before any member of that cluster may send Raft messages to this
 //     incarnation, so raft.db never holds a vote that would be discarded. It is written to raft.db
 //     first, so that a directory that mixes the files of two clusters is detected on startup.
@@ -34,7 +33,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
@@ -47,22 +45,21 @@ import (
 // second to shut down.
 const lockTimeout = 2 * time.Second
 
-// NoPort is the address prefix of a node that does not listen on a port, and so cannot be dialed.
-const NoPort = "local:"
+// NoPort is the name of a node that does not listen on a port, and so cannot be dialed.
+const NoPort = "local:6701"
 
 // ErrCorrupt indicates that the identity file is corrupt or missing.
 var ErrCorrupt = errors.New("corrupt data directory")
 
 // Dir is an open data directory. It is safe for concurrent use.
 type Dir struct {
-	path         string
-	addr         string                // the address that other nodes dial
-	originalAddr string                // the address at which the incarnation was started
-	clusterName  string                // empty for the default name
-	replaced     []transport.ClusterID // the clusters that the node's cluster replaced in recoveries
-	splitBrain   []transport.ClusterID // see [Dir.SplitBrain]
-	release      string                // the running imdgo release
-	lock         *os.File              // the directory itself, locked until Close
+	path        string
+	addr        string                // the address that other nodes dial
+	clusterName string                // empty for the default name
+	replaced    []transport.ClusterID // the clusters that the node's cluster replaced in recoveries
+	splitBrain  []transport.ClusterID // see [Dir.SplitBrain]
+	release     string                // the running imdgo release
+	lock        *os.File              // the directory itself, locked until Close
 
 	mu          sync.Mutex // guards the fields below, and is held while they are persisted
 	incarnation transport.Incarnation
@@ -131,10 +128,9 @@ func (d *Dir) load() error {
 	if err != nil {
 		return err
 	}
-	if strings.HasPrefix(id.Name, NoPort) != strings.HasPrefix(d.addr, NoPort) {
-		return fmt.Errorf("data directory %s belongs to node %s, not %s", d.path, id.Name, d.addr)
+	if err := d.checkOwner(id); err != nil {
+		return err
 	}
-	d.originalAddr = id.Name
 	d.keepPartitions = id.RetainsPartitions
 	d.raisedBy = id.Release
 	d.version.Store(uint32(id.ProtocolVersion))
@@ -162,6 +158,20 @@ func (d *Dir) load() error {
 	return d.writeIdentity(d.cluster) // the user has named a previously unnamed cluster
 }
 
+// checkOwner returns an error if the directory holds the data of a node with another address.
+func (d *Dir) checkOwner(id identity) error {
+	hasData := id.Cluster != "" || id.RetainsPartitions
+	if !hasData || id.Name == d.addr {
+		return nil
+	}
+	advice := fmt.Sprintf("run the node at that address, with WithAdvertiseAddr(%q)", id.Name)
+	if id.Name == NoPort {
+		advice = "omit WithMembers, WithBindAddr and WithAdvertiseAddr"
+	}
+	return fmt.Errorf("data directory %s belongs to node %s, not %s: %s, or remove the directory to start as a "+
+		"new node", d.path, id.Name, d.addr, advice)
+}
+
 // writeIdentity persists the current identity with the given cluster.
 func (d *Dir) writeIdentity(cluster transport.ClusterID) error {
 	return d.storeIdentity(d.buildIdentity(cluster, false))
@@ -170,7 +180,7 @@ func (d *Dir) writeIdentity(cluster transport.ClusterID) error {
 // buildIdentity returns the current identity with the given cluster. moving is true while Replace moves files
 // into place.
 func (d *Dir) buildIdentity(cluster transport.ClusterID, moving bool) identity {
-	id := newIdentity(d.originalAddr, d.incarnation, cluster)
+	id := newIdentity(d.addr, d.incarnation, cluster)
 	id.ClusterName = d.clusterName
 	id.Moving = moving
 	id.RetainsPartitions = d.keepPartitions && cluster == 0
@@ -199,18 +209,18 @@ func (d *Dir) expectEmpty() error {
 	return nil
 }
 
-// Identity returns the incarnation that owns the directory, its cluster and its original address. If that
+// Identity returns the incarnation that owns the directory, and its cluster. If that
 // incarnation never joined a cluster or was invalidated, Identity empties the directory and starts a new
 // incarnation, whose cluster is 0.
-func (d *Dir) Identity() (incarnation transport.Incarnation, cluster transport.ClusterID, addr string, err error) {
+func (d *Dir) Identity() (transport.Incarnation, transport.ClusterID, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.cluster == 0 {
 		if err := d.startIncarnation(); err != nil {
-			return 0, 0, "", err
+			return 0, 0, err
 		}
 	}
-	return d.incarnation, d.cluster, d.originalAddr, nil
+	return d.incarnation, d.cluster, nil
 }
 
 // Invalidate retires the current incarnation. The next call to Identity starts a new one, which inherits
@@ -228,7 +238,6 @@ func (d *Dir) Invalidate(keepPartitions bool) {
 func (d *Dir) startIncarnation() error {
 	d.incarnation = transport.NewIncarnation()
 	d.cluster = 0
-	d.originalAddr = d.addr
 	d.watched = nil
 	d.replaced = nil
 	d.splitBrain = nil

@@ -27,7 +27,7 @@ func mustClose(t *testing.T, d *Dir) {
 
 func mustIdentify(t *testing.T, d *Dir) (transport.Incarnation, transport.ClusterID) {
 	t.Helper()
-	incarnation, cluster, _, err := d.Identity()
+	incarnation, cluster, err := d.Identity()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,6 +98,30 @@ func TestIncarnationResumesOnlyWithCluster(t *testing.T) {
 		t.Errorf("after Clear: ReadDir() = %v, %v; want no files", left, err)
 	}
 	mustClose(t, d)
+}
+
+func TestOnlyDirectoryWithDataBelongsToItsAddress(t *testing.T) {
+	for name, tt := range map[string]struct {
+		cluster           transport.ClusterID
+		retainsPartitions bool
+		wantRejected      bool
+	}{
+		"in a cluster":                      {cluster: 7, wantRejected: true},
+		"between clusters, with partitions": {retainsPartitions: true, wantRejected: true},
+		"never in a cluster":                {},
+	} {
+		path := t.TempDir()
+		id := newIdentity("a:1", 5, tt.cluster)
+		id.RetainsPartitions = tt.retainsPartitions
+		must(t, id.write(filepath.Join(path, "identity")))
+		d, err := Open(path, "b:1", "", "v1.0.0")
+		if (err != nil) != tt.wantRejected {
+			t.Errorf("%s: Open at another address = %v, want rejected = %t", name, err, tt.wantRejected)
+		}
+		if err == nil {
+			mustClose(t, d)
+		}
+	}
 }
 
 // The identity file holds either the old or the new identity, even after a crash during a write. If it is

@@ -20,7 +20,7 @@ import (
 type identity struct {
 	ProtocolVersion uint8    `json:"protocolVersion"`   // the highest version used by any file in the directory
 	Release         string   `json:"release,omitempty"` // the release that raised ProtocolVersion
-	Name            string   `json:"name"`              // the address at which the incarnation was started
+	Name            string   `json:"name"`              // the node's advertised address
 	Incarnation     string   `json:"incarnation"`
 	Cluster         string   `json:"cluster,omitempty"`     // empty if the node belongs to no cluster
 	ClusterName     string   `json:"clusterName,omitempty"` // empty for the default name

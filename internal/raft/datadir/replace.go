@@ -63,7 +63,6 @@ func (d *Dir) Replace(incarnation transport.Incarnation, cluster transport.Clust
 	}
 	d.incarnation = incarnation
 	d.cluster = cluster
-	d.originalAddr = d.addr
 	d.replaced = replaced
 	d.splitBrain = nil
 	d.watched = nil

@@ -15,8 +15,7 @@ import (
 // To prevent this, each start without a data directory creates a new incarnation, identified by a random
 // number that is part of the node's ID. To the other members it is a new node, which must join the cluster.
 type Identity struct {
-	// Name is the node's advertised address when the incarnation was created. A node with a data directory
-	// keeps its Name even if it restarts at another address.
+	// Name is the node's advertised address.
 	Name        string
 	Incarnation transport.Incarnation
 
@@ -29,12 +28,11 @@ func NewIdentity(name string, dir *datadir.Dir) (*Identity, error) {
 	if dir == nil {
 		return id, nil
 	}
-	incarnation, cluster, originalName, err := dir.Identity()
+	incarnation, cluster, err := dir.Identity()
 	if err != nil {
 		return nil, err
 	}
 	id.Incarnation = incarnation
-	id.Name = originalName
 	id.cluster.Store(uint64(cluster))
 	return id, nil
 }

@@ -177,7 +177,7 @@ func TestCertificateCannotImpersonateAnotherNode(t *testing.T) {
 				return nil
 			}
 		})
-		stolen := n.add(t, victim, func(c *Config) { c.DialAddr = attacker })
+		stolen := n.add(t, victim)
 		n.nodes[attacker] = stolen
 		delete(n.nodes, victim)
 		if _, err := stolen.Call(t.Context(), "10.0.0.1", Recipient{}, nil); err == nil {
@@ -185,9 +185,6 @@ func TestCertificateCannotImpersonateAnotherNode(t *testing.T) {
 		}
 		if _, err := honest.Call(t.Context(), attacker, Recipient{}, nil); err == nil {
 			t.Error("a node called the attacker")
-		}
-		if dialAddr := honest.DialAddr(victim); dialAddr != victim {
-			t.Errorf("dial address of %s is %s, want it unchanged", victim, dialAddr)
 		}
 	})
 }
@@ -248,16 +245,12 @@ func TestPruningKeepsPeersInUse(t *testing.T) {
 		if err := send(a.Stream("late", Recipient{})); err != nil {
 			t.Fatal(err)
 		}
-		a.SuggestDialAddr("moved", "elsewhere")
 		time.Sleep(2 * peerTTL)
 		a.Stream("new", Recipient{})
 
 		n.add(t, "late")
 		if err := <-results; err != nil {
 			t.Errorf("the request that awaited its peer failed: %v", err)
-		}
-		if got := a.DialAddr("moved"); got != "elsewhere" {
-			t.Errorf("the moved peer's dial address is %s, want elsewhere", got)
 		}
 		if err := send(unused); !errors.Is(err, ErrUnreachable) {
 			t.Errorf("Send on an expired stream = %v, want ErrUnreachable", err)

@@ -125,13 +125,12 @@ func FuzzPeer(f *testing.F) {
 
 // helloOf returns the encoded hello of a node with no previous connection.
 func helloOf(connSeq uint64, addr string) []byte {
-	return hello{connSeq, 0, 0, addr, addr}.appendTo(nil)
+	return hello{connSeq, 0, 0, addr}.appendTo(nil)
 }
 
 // The addresses in a hello become node names, which end up in IDs, logs and events.
 func TestHelloAddressesAreValidated(t *testing.T) {
-	for _, h := range []hello{{addr: "a\nb", dialAddr: "a"}, {addr: "a", dialAddr: "\x1b"}, {addr: "", dialAddr: "a"},
-		{addr: "a/b", dialAddr: "a"}} {
+	for _, h := range []hello{{addr: "a\nb"}, {addr: "\x1b"}, {addr: ""}, {addr: "a/b"}} {
 		if got, err := readHello(bytes.NewReader(h.appendTo(nil))); !errors.Is(err, errMalformed) || got != (hello{}) {
 			t.Errorf("%+v decoded to %+v, %v; want errMalformed", h, got, err)
 		}

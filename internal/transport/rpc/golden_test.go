@@ -15,7 +15,7 @@ import (
 )
 
 func TestGoldenFrames(t *testing.T) {
-	h := hello{connSeq: 1, prevConnSeq: 2, origin: 3, addr: "a:1", dialAddr: "b:2"}
+	h := hello{connSeq: 1, prevConnSeq: 2, origin: 3, addr: "a:1"}
 	if got, err := readHello(bytes.NewReader(golden.Bytes(t, "hello", h.appendTo(nil)))); got != h {
 		t.Errorf("readHello() = %+v, %v; want the encoded hello", got, err)
 	}

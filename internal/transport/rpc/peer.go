@@ -81,15 +81,12 @@ type peer struct {
 
 	// These fields are guarded by the pool's mutex. The pool deletes a peer that has no references:
 	// immediately, or after peerTTL if it is pinned.
-	pinned         bool   // this node has sent requests to the peer, not just accepted its connections
-	dialAddr       string // where to dial the peer if it has moved, otherwise ""
-	failedDialAddr string // the dial address that failed last; cleared when dialing addr fails too
-	isAdvertised   bool   // addr is the peer's advertised address, which identifies it
-	alias          bool   // addr led to a node that advertises another address; see Pool.isAlias
-	refs           int    // number of connections and dialing goroutines
+	pinned       bool // this node has sent requests to the peer, not just accepted its connections
+	isAdvertised bool // addr is the peer's advertised address, which identifies it
+	alias        bool // addr led to a node that advertises another address; see Pool.isAlias
+	refs         int  // number of connections and dialing goroutines
 
-	lastUsed time.Time             // when it was last looked up, sent to while disconnected, or released
-	foreign  transport.Incarnation // see Pool.MarkForeign
+	lastUsed time.Time // when it was last looked up, sent to while disconnected, or released
 
 	mu            sync.Mutex              // guards the fields below, and conn's output
 	conn          *conn                   // nil while disconnected

@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,11 +31,8 @@ const (
 // Config configures a [Pool]. Its functions may be called concurrently.
 type Config struct {
 	// Addr is this node's advertised address. It identifies the node, so this package also calls it the
-	// node's name. By default, it is the address that other nodes dial.
+	// node's name.
 	Addr string
-	// DialAddr is the address that other nodes dial if this node has restarted at another address but kept
-	// Addr as its name. If it is empty, they dial Addr.
-	DialAddr string
 	// Self is this node's current incarnation.
 	Self transport.Incarnation
 	// Origin is the ID under which this process forwards operations to the leader. Peers see it as
@@ -53,8 +49,6 @@ type Config struct {
 	// OnDuplicateAddress, if not nil, is called when another process connects and advertises this node's
 	// address.
 	OnDuplicateAddress func()
-	// IsMember reports whether a node belongs to this node's cluster. If it is nil, none does.
-	IsMember func(transport.NodeID) bool
 	// MaxMemory bounds the total size in bytes of the requests being received or handled.
 	MaxMemory int64
 	// Fail is called after a panic, and must stop the node.
@@ -207,11 +201,6 @@ func (p *Pool) Stream(addr string, to Recipient) *Stream {
 // Identify returns the incarnation of the node named addr. It always dials a new connection, to prove that
 // the address still leads to that node. A response on the existing connection would not prove that.
 func (p *Pool) Identify(ctx context.Context, addr string) (transport.Incarnation, error) {
-	return p.IdentifyAt(ctx, p.DialAddr(addr))
-}
-
-// IdentifyAt is like [Pool.Identify], but dials addr even if the node with that name has moved.
-func (p *Pool) IdentifyAt(ctx context.Context, addr string) (transport.Incarnation, error) {
 	nc, remote, err := p.cfg.Dial(ctx, addr, true)
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrUnreachable, err)
@@ -266,9 +255,6 @@ func (p *Pool) allPeers() []*peer {
 
 // peer returns the peer for addr. If isAdvertised is true, addr is a node's name (see Config.Addr). Otherwise
 // the peer is whichever node listens at addr.
-//
-// The distinction matters if nodes restart from their data directories and swap addresses. Each keeps its
-// old address as its name, so the node that listens at an address is no longer the node with that name.
 func (p *Pool) peer(addr string, isAdvertised bool) *peer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -293,11 +279,11 @@ func (p *Pool) peerLocked(addr string, isAdvertised bool) *peer {
 	return pr
 }
 
-// pruneLocked deletes expired peers and aliases, which would otherwise accumulate while pods come and go. It keeps
-// peers that have moved, because their names do not lead to them. p.mu must be held.
+// pruneLocked deletes expired peers and aliases, which would otherwise accumulate while pods come and go.
+// p.mu must be held.
 func (p *Pool) pruneLocked() {
 	maps.DeleteFunc(p.peers, func(_ string, pr *peer) bool {
-		return pr.refs == 0 && pr.dialAddr == "" && time.Since(pr.lastUsed) > peerTTL
+		return pr.refs == 0 && time.Since(pr.lastUsed) > peerTTL
 	})
 	maps.DeleteFunc(p.aliases, func(_ string, a alias) bool { return time.Since(a.foundAt) > aliasTTL })
 }
@@ -308,32 +294,6 @@ func (p *Pool) touch(pr *peer) bool {
 	defer p.mu.Unlock()
 	pr.lastUsed = time.Now()
 	return p.peers[pr.addr] == pr
-}
-
-// DialAddr returns the address at which to dial the node named addr. The two differ if a node with a data
-// directory has moved, because it keeps its name.
-func (p *Pool) DialAddr(addr string) string {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if pr := p.peers[addr]; pr != nil && pr.dialAddr != "" {
-		return pr.dialAddr
-	}
-	return addr
-}
-
-// SuggestDialAddr records a third node's report that the node named addr is now at dialAddr. The report is
-// ignored if a dial address is already known.
-//
-// It is also ignored if dialing dialAddr has just failed, so that the pool tries addr next. The node may have
-// moved again, and the other nodes would otherwise keep reporting the stale address to each other forever.
-func (p *Pool) SuggestDialAddr(addr, dialAddr string) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if pr := p.peerLocked(addr, true); pr.dialAddr == "" && pr.failedDialAddr != dialAddr {
-		pr.pinned = true
-		pr.isAdvertised = true
-		pr.dialAddr = dialAddr
-	}
 }
 
 // isDialer reports whether this node is the one that opens the shared connection to addr.
@@ -361,10 +321,9 @@ const DialAdvice = "if this persists, a node is overloaded, the port is blocked,
 func (p *Pool) dial(pr *peer) error {
 	ctx, cancel := context.WithTimeout(p.ctx, helloTimeout)
 	defer cancel()
-	dialAddr := p.DialAddr(pr.addr)
-	nc, remote, err := p.cfg.Dial(ctx, dialAddr, false)
+	nc, remote, err := p.cfg.Dial(ctx, pr.addr, false)
 	if err != nil {
-		p.recordDialFailure(pr, dialAddr)
+		p.recordDialFailure(pr)
 		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	connSeq := uint64(0)
@@ -378,7 +337,7 @@ func (p *Pool) dial(pr *peer) error {
 	stop := panics.AfterDone(p.cfg.Fail, ctx, func() { _ = nc.Close() })
 	other, err := exchangeHellos(nc, p.hello(connSeq, prevConnSeq))
 	addr := other.addr
-	if err == nil && addr != dialAddr { // Dial has verified dialAddr
+	if err == nil && addr != pr.addr { // Dial has verified pr.addr
 		err = p.verify(nc, addr)
 	}
 	if !stop() {
@@ -400,25 +359,21 @@ func (p *Pool) dial(pr *peer) error {
 		return fmt.Errorf("%w: %w (%s): check WithAdvertiseAddr on both nodes", ErrUnreachable,
 			ErrDuplicateAddress, addr)
 	case addr != pr.addr:
-		hasName := p.claimName(other, remote)
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if hasName && pr.pinned { // an unpinned peer's address came from an inbound hello, and is not trusted
+		if pr.pinned { // an unpinned peer's address came from an inbound hello, and is not trusted
 			found := p.peerLocked(addr, true)
 			found.pinned = true
 			found.isAdvertised = true
-			found.dialAddr = other.dialAddr
 			p.aliases[pr.addr] = alias{addr, time.Now()}
 		}
 		if pr.isAdvertised {
-			pr.clearDialAddr(dialAddr)
 			return fmt.Errorf("%w: %s %w", ErrUnreachable, pr.addr, &MovedError{Found: addr})
 		}
 		return errAlias
 	case p.isDialer(addr) && connSeq == 0:
 		return p.dial(pr)
 	case p.isDialer(addr):
-		p.setDialAddr(pr, dialAddr) // another process may have claimed the name during the dial
 		c := pr.attach(nc, Sender{addr, remote, other.origin}, connSeq)
 		if c == nil || !p.startFor(pr, func() { p.read(c) }) {
 			_ = nc.Close()
@@ -431,7 +386,7 @@ func (p *Pool) dial(pr *peer) error {
 		return nil
 	case <-ctx.Done():
 		err := fmt.Errorf("%s responds, but cannot dial this node at %s within %v: %s",
-			pr.addr, cmp.Or(p.cfg.DialAddr, p.cfg.Addr), helloTimeout, DialAdvice)
+			pr.addr, p.cfg.Addr, helloTimeout, DialAdvice)
 		p.dialBackErr.Store(&err)
 		return fmt.Errorf("%w: %w: %w", ErrUnreachable, ErrHandshake, err)
 	}
@@ -462,25 +417,12 @@ func (p *Pool) setAlias(pr *peer, alias bool) {
 	pr.alias = alias
 }
 
-// recordDialFailure records that pr could not be reached at dialAddr.
-func (p *Pool) recordDialFailure(pr *peer, dialAddr string) {
+// recordDialFailure records that pr could not be reached.
+func (p *Pool) recordDialFailure(pr *peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	pr.clearDialAddr(dialAddr)
 	// Addresses that were aliases of pr may lead to a different node now.
 	maps.DeleteFunc(p.aliases, func(_ string, a alias) bool { return a.addr == pr.addr })
-}
-
-// clearDialAddr records that the peer was not found at dialAddr, and stops dialing it there. A newer dial
-// address is kept. The pool's mutex must be held.
-func (pr *peer) clearDialAddr(dialAddr string) {
-	pr.failedDialAddr = dialAddr
-	switch dialAddr {
-	case pr.dialAddr:
-		pr.dialAddr = ""
-	case pr.addr:
-		pr.failedDialAddr = ""
-	}
 }
 
 // Serve serves an inbound connection until it is closed.
@@ -488,9 +430,6 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 	defer nc.Close()
 	_ = nc.SetDeadline(time.Now().Add(helloTimeout))
 	other, err := p.acceptHello(nc, nc)
-	if err == nil && !p.claimName(other, remote) {
-		err = errNameInUse
-	}
 	if err == nil {
 		_, err = nc.Write(p.hello(0, 0).appendTo(nil))
 	}
@@ -504,7 +443,7 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 		return
 	}
 	_ = nc.SetDeadline(time.Time{})
-	pr := p.acquirePeer(addr, other.dialAddr)
+	pr := p.acquirePeer(addr)
 	defer p.releasePeer(pr)
 	if p.isDialer(addr) {
 		pr.redial(Sender{addr, remote, other.origin}, other.prevConnSeq)
@@ -519,12 +458,11 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 }
 
 // acquirePeer returns the peer for an inbound connection. The caller must call releasePeer.
-func (p *Pool) acquirePeer(addr, dialAddr string) *peer {
+func (p *Pool) acquirePeer(addr string) *peer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	pr := p.peerLocked(addr, true)
 	pr.isAdvertised = true
-	pr.dialAddr = dialAddr
 	pr.refs++
 	return pr
 }

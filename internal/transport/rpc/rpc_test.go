@@ -443,32 +443,6 @@ func TestCloseFailsAllRequests(t *testing.T) {
 	})
 }
 
-// Three nodes have rotated their addresses. Each keeps its old address as its name, and a call to that name
-// must reach it rather than the node that now listens there.
-func TestNodesThatHaveMovedAreReachedByName(t *testing.T) {
-	inBubble(t, func(t *testing.T, n *network) {
-		names, dialAddrs := []string{"a", "b", "c"}, []string{"b", "c", "d"}
-		var nodes []*testNode
-		for i, name := range names {
-			nodes = append(nodes, n.add(t, name, func(c *Config) { c.DialAddr = dialAddrs[i] }))
-		}
-		n.nodes = map[string]*testNode{"b": nodes[0], "c": nodes[1], "d": nodes[2]}
-		for i, from := range nodes {
-			for j, to := range nodes {
-				if i == j {
-					continue
-				}
-				_, _, _ = from.RoundTrip(t.Context(), dialAddrs[j], false, Recipient{}, nil) // identifies the node
-				if _, err := from.Call(t.Context(), names[j], Recipient{Incarnation: to.incarnation},
-					nil); err != nil || from.DialAddr(names[j]) != dialAddrs[j] {
-					t.Errorf("%s called %s at %s: %v", names[i], names[j],
-						from.DialAddr(names[j]), err)
-				}
-			}
-		}
-	})
-}
-
 // Close waits briefly for responses that are still unwritten, so it must let a writer start for them.
 func TestResponseIsWrittenDuringClose(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *network) {

@@ -37,7 +37,7 @@ func (p *Pool) Transfer(ctx context.Context, addr string, to Recipient, body Bod
 	// Bound the dial, because after a network partition TCP may wait a minute before it retries. The bound
 	// is generous, because a slow node must still be able to transfer its replicas to other nodes.
 	dialCtx, stop := context.WithTimeout(ctx, 4*helloTimeout)
-	nc, remote, err := p.cfg.Dial(dialCtx, p.DialAddr(addr), true)
+	nc, remote, err := p.cfg.Dial(dialCtx, addr, true)
 	stop()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)

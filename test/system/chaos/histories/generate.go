@@ -76,8 +76,7 @@ func (p *planner) generateService(name, namespace string, first byte) {
 	}
 	if s.discovery != byName {
 		s.bootstrapQuorumOption = minimum/2 + 1
-		// Without a stable host name, a data directory is tied to its address.
-		s.addrsChange = s.discovery == bySRV || !s.durable
+		s.addrsChange = !s.hasStaticIPs()
 	}
 	for i := range size {
 		s.seeds = append(s.seeds, s.newMember())

@@ -235,11 +235,10 @@ func (p *planner) terminate(n *node, text string, stop func(*node)) bool {
 func (p *planner) launch(n *node, text string, seeds []*node) {
 	n.up = true
 	text = n.name + " " + text
-	if previous := p.pick(p.nodes(), func(o *node) bool {
-		return o != n && !o.up &&
-			o.plannedAddr.IsValid()
-	}); n.addrsChange &&
-		previous != nil && p.IntN(3) == 0 {
+	previous := p.pick(p.nodes(), func(o *node) bool {
+		return o != n && !o.up && o.plannedAddr.IsValid() && !o.hasStaticIPs()
+	})
+	if n.addrsChange && previous != nil && p.IntN(3) == 0 {
 		n.plannedAddr, previous.plannedAddr = previous.plannedAddr, netip.Addr{}
 		text += fmt.Sprintf(" at %v, the previous address of %s", n.plannedAddr, previous.name)
 	} else if !n.plannedAddr.IsValid() || (n.addrsChange && p.IntN(2) == 0) {

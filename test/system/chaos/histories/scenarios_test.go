@@ -79,26 +79,3 @@ func TestStaleNamesLeadBackToAnExtraProcess(t *testing.T) {
 		p.wait(maxLag)
 	})
 }
-
-// a moves with its data directory, and keeps its old address as its name. A node of another deployment, which has the
-// same cluster name, then has that name too. It must not keep b from reaching a.
-func TestAnotherDeploymentTakesAddressOfMovedNode(t *testing.T) {
-	play(t, func(p *planner) {
-		production := p.addSeeds(&service{namespace: "production", firstName: 'a', discovery: byDNS,
-			bootstrapQuorumOption: 2, durable: true}, 2)
-		staging := p.addSeeds(&service{namespace: "staging", firstName: 'p', discovery: byDNS,
-			bootstrapQuorumOption: 1, addrsChange: true}, 1)
-		a, b := production[0], production[1]
-		p.startAt(a, 1, production)
-		p.startAt(b, 2, production)
-		p.wait(settleTime)
-		p.kill(a)
-		p.startAt(staging[0], 1, staging)
-		p.wait(settleTime)
-		p.startAt(a, 3, production)
-		p.add("b is closer to the old address than to the new one", func() {
-			p.network.Delay(ip(2).String(), ip(1).String(), time.Millisecond)
-			p.network.Delay(ip(2).String(), ip(3).String(), 30*time.Millisecond)
-		})
-	})
-}

@@ -8,6 +8,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -132,6 +133,9 @@ type node struct {
 	caller       *call.Caller
 }
 
+// hasStaticIPs reports whether the nodes' data directories belong to IP addresses, which therefore never change hands.
+func (s *service) hasStaticIPs() bool { return s.durable && s.discovery == byDNS }
+
 // seedArgs returns the arguments for WithMembers.
 func (s *service) seedArgs(seeds []*node) (members []string) {
 	if s.discovery != byName {
@@ -141,6 +145,26 @@ func (s *service) seedArgs(seeds []*node) (members []string) {
 		members = append(members, n.host+"."+s.name)
 	}
 	return members
+}
+
+// newCache starts the cache of a node. An extra process has no host name, so its data directory may belong to its
+// previous address. newCache then removes the directory, as the error advises.
+func (n *node) newCache(opts []imdgo.Option) (*imdgo.Cache, error) {
+	if !n.durable {
+		return imdgo.New(opts...)
+	}
+	n.closing.Wait() // a killed process still locks its data directory
+	dir := filepath.Join(n.dir, n.name)
+	opts = append(opts, imdgo.WithDataDir(dir))
+	cache, err := imdgo.New(opts...)
+	hasOtherAddress := err != nil && strings.Contains(err.Error(), "belongs to node")
+	if !n.extra || !hasOtherAddress {
+		return cache, err
+	}
+	if err := os.RemoveAll(dir); err != nil {
+		return nil, err
+	}
+	return imdgo.New(opts...)
 }
 
 // run starts a node. It does nothing if the node is running, or if its address is in use.
@@ -177,17 +201,16 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 	if n.host != "" && n.discovery != byDNS {
 		opts = append(opts, imdgo.WithAdvertiseAddr(n.host+"."+n.service.name))
 	}
+	if n.hasStaticIPs() {
+		opts = append(opts, imdgo.WithAdvertiseAddr(nodeAddress(addr)))
+	}
 	if n.discovery != byName {
 		opts = append(opts, imdgo.WithBootstrapQuorum(n.bootstrapQuorumOption))
 	}
 	if n.discovery == byName && n.title() != n.service.name { // identical seeds cannot tell the services apart
 		opts = append(opts, imdgo.WithClusterName(n.namespace))
 	}
-	if n.durable {
-		n.closing.Wait() // a killed process still locks its data directory
-		opts = append(opts, imdgo.WithDataDir(filepath.Join(n.dir, n.name)))
-	}
-	cache, err := imdgo.New(opts...)
+	cache, err := n.newCache(opts)
 	if err != nil {
 		panic(fmt.Sprintf("starting %s: %v", n.name, err)) // the crash is reported as a violation
 	}
