@@ -188,6 +188,9 @@ func WithMaxValueSize(bytes int) Option {
 // another node. Remove the directory, and the node rejoins and receives all entries from the cluster. A
 // running node stops if it detects corruption; docs/limits.md has the details.
 //
+// After a rollback, New rejects a directory whose protocol version it cannot read, and leaves it unchanged. Remove it
+// on one node at a time, and wait for [Cache.WaitReady] before the next.
+//
 // Never restore a backup of the directory while other nodes are running. The cluster could lose acknowledged
 // writes, and imdgo cannot detect that.
 //

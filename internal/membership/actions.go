@@ -96,7 +96,6 @@ func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
 		peer.LastLog = r.LastLog
 		peer.KnowsSender = r.KnowsSender
 		peer.Durable = r.Durable
-		peer.HasNewerData = r.HasNewerReleaseData
 		peer.OutOfService = r.OutOfService
 		for _, v := range r.Voters {
 			peer.Voters = append(peer.Voters, validOrNone(v))
@@ -148,20 +147,15 @@ func failedResponse(addr string, err error) lifecycle.Response {
 	return r
 }
 
-var errNewerRelease = errors.New("data directory was last used by a newer release: run that release on this node")
-
 func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polled {
 	seeds, p := d.pollSeeds(ctx, also)
 	d.health.UpdateLeaderless(func(addr string) (transport.Incarnation, health.MemberInfo, error) {
-		switch r, responded := p.responses[addr]; {
-		case !responded:
+		r, responded := p.responses[addr]
+		if !responded {
 			return 0, health.MemberInfo{}, cmp.Or(p.errors[addr], health.ErrUnresponsive)
-		case r.HasNewerReleaseData:
-			return 0, health.MemberInfo{}, errNewerRelease
-		default:
-			return r.Incarnation, health.MemberInfo{Release: r.ReleaseVersion, Protocol: r.Protocol, Zone: r.Zone,
-				Durable: r.Durable, Budget: r.Budget, State: describeState(r.State)}, nil
 		}
+		return r.Incarnation, health.MemberInfo{Release: r.ReleaseVersion, Protocol: r.Protocol, Zone: r.Zone,
+			Durable: r.Durable, Budget: r.Budget, State: describeState(r.State)}, nil
 	})
 	var found []string
 	for _, err := range p.errors {
@@ -263,19 +257,11 @@ func (d *driver) reportRejection(leader, reason string) {
 	d.cfg.Log.Warn("cluster rejected join request", "event", "join_rejected", "leader", leader, "reason", reason)
 }
 
-// sync reports whether this node has the state and the time. It then no longer needs a newer release's data.
+// sync reports whether this node has the state and the time.
 func (d *driver) sync(ctx context.Context, leader transport.NodeID) bool {
 	d.clearLostQuorum()
 	d.cfg.Process.setObstacle(nil)
-	if !d.peers.ensureState(ctx, d.metadata, leader.Name()) || !d.clock.Await(ctx, leader) {
-		return false
-	}
-	if d.CheckNewerData() != nil {
-		if err := d.cfg.Dir.DropNewerRelease(); err != nil {
-			d.cfg.Log.Warn("failed to remove files of a newer release", "event", "cleanup_failed", "error", err)
-		}
-	}
-	return true
+	return d.peers.ensureState(ctx, d.metadata, leader.Name()) && d.clock.Await(ctx, leader)
 }
 
 // queryLeader returns the leader's commit index. Like every request, it makes both nodes compare their settings.

@@ -167,7 +167,6 @@ func (d *driver) observe(next lifecycle.Event) lifecycle.Observed {
 	o := lifecycle.Observed{
 		Leader:         leaderID(d.metadata),
 		HasState:       d.metadata.HasState(),
-		NewerData:      d.CheckNewerData(),
 		Seeds:          d.seedNames(),
 		SeedAddrs:      d.cfg.Seeds.Known(),
 		AddressChecked: d.addressChecked.Load(),

@@ -58,15 +58,6 @@ func (l *local) hasNonVoters() bool {
 // so a node that knows it has also applied all earlier log entries.
 func (l *local) HasEntries() bool { return l.metadata.HasState() && l.metadata.Clock().Known() }
 
-// CheckNewerData returns an error if the data directory holds data of a newer release, in which case this node must
-// not bootstrap a cluster.
-func (l *local) CheckNewerData() error {
-	if l.cfg.Dir == nil {
-		return nil
-	}
-	return l.cfg.Dir.NewerReleaseError()
-}
-
 // leaderID returns the ID of the leader of r's group, or "" if it is unknown.
 func leaderID(r *group.Replica) transport.NodeID {
 	leader, ok := r.Leader()

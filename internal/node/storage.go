@@ -64,10 +64,6 @@ func openStorage(cfg *Config, process *membership.Process) (storage, error) {
 	if err != nil {
 		return nil, group.WithAdvice(err, cfg.DataDir)
 	}
-	if err := dir.NewerReleaseError(); err != nil {
-		cfg.Logger.Warn("data directory was written by a newer release; fetching entries from other members",
-			"event", "data_dir_too_new", "error", err)
-	}
 	return diskStorage{cfg.Name, process, dir}, nil
 }
 

@@ -5,8 +5,8 @@ import (
 	"bytes"
 	"errors"
 	"os"
-	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -70,19 +70,15 @@ func TestGoldenDirectory(t *testing.T) {
 	}
 }
 
-// A node without peers cannot recover its entries from anywhere. It must not bootstrap an empty cluster in
-// the directory of a later release, and its error says what to do.
+// The directory of a later release may hold the only copy of the entries, so New leaves the decision to the operator.
 func TestDirectoryOfLaterRelease(t *testing.T) {
-	path := t.TempDir()
-	c, err := imdgo.New(imdgo.WithDataDir(path))
-	ok(t, err)
-	ok(t, errors.Join(c.Set("a", 1), c.Close()))
-	dir, err := datadir.Open(path, datadir.NoPort, "", "v1.5.0")
-	ok(t, err)
-	ok(t, errors.Join(dir.RaiseProtocolVersion(protocol.Newest+1), dir.Close()))
-	for range 2 {
-		if _, err := imdgo.New(imdgo.WithDataDir(path)); err == nil || !strings.Contains(err.Error(), "start v1.5.0") {
-			t.Fatalf("New = %v, want an error that names the release", err)
-		}
-	}
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		path := fillDirectory(t)
+		dir, err := datadir.Open(path, datadir.NoPort, "", "v1.5.0")
+		ok(t, err)
+		ok(t, errors.Join(dir.RaiseProtocolVersion(protocol.Newest+1), dir.Close()))
+		wantDirectoryRejected(t, path, "run imdgo v1.5.0")
+		wantDirectoryRejected(t, path, "remove the directory on one node at a time, and wait for WaitReady")
+	})
 }

@@ -43,7 +43,7 @@ func (m *Machine) stepDiscovering(e Event) {
 	switch e := e.(type) {
 	case Start:
 		if m.cfg.standalone {
-			m.bootstrapAlone()
+			m.bootstrap(nil)
 		}
 	case Tick:
 		if m.local.AddressTaken {
@@ -155,7 +155,7 @@ func (m *Machine) considerBootstrap(s *survey) {
 	}
 	candidates := s.peers(m.isCandidate)
 	m.trackSurvivor(s)
-	m.search.ready = !m.search.survivorMayRecover(m.now) && m.local.NewerData == nil &&
+	m.search.ready = !m.search.survivorMayRecover(m.now) &&
 		m.seeds().hasQuorum(candidates, candidates) && m.seeds().isListedMajority(candidates, s.Listing)
 	defers := slices.ContainsFunc(candidates, func(r Peer) bool {
 		return r.CanBootstrap && r.ID.Name() < m.cfg.Self.Name()
@@ -228,14 +228,6 @@ func (m *Machine) abortAttempt(next State, reason string) {
 	m.become(next, reason)
 	if to := idsOf(slices.Concat(a.candidates, a.consenters)); len(to) > 0 {
 		m.emit(ReleasePromises{To: to, Attempt: a.Attempt})
-	}
-}
-
-func (m *Machine) bootstrapAlone() {
-	if m.local.NewerData != nil {
-		m.restart(m.local.NewerData)
-	} else {
-		m.bootstrap(nil)
 	}
 }
 

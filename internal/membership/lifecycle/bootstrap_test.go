@@ -21,9 +21,6 @@ func TestAttempts(t *testing.T) {
 	self.Addr = "c"
 	expect(t, "with its own alias", attempts(self), false)
 	expect(t, "with a node of another deployment", attempts(Response{"c", Foreign, s.response(c1, Peer{}).Peer}), false)
-	s.NewerData = errNewerRelease
-	expect(t, "with data of a newer release", attempts(s.response(c1, Peer{})), false)
-	s.NewerData = nil
 
 	rejection := Response{Addr: "a", Outcome: Restarting}
 	s.round(rejection)
@@ -64,22 +61,13 @@ func TestMemberWithoutConfigurationPreventsBootstrap(t *testing.T) {
 	expect(t, "attempt", has[RequestPromises](s.round(s.response(a1, Peer{Cluster: 7}), s.response(c1, Peer{}))), false)
 }
 
-func TestStandaloneStart(t *testing.T) {
-	for name, tt := range map[string]struct {
-		cluster   transport.ClusterID
-		newerData error
-		want      State
-	}{
-		"crashed during its bootstrap": {7, nil, Joining},
-		"data of a newer release":      {0, errNewerRelease, Stopped},
-	} {
-		s := &subject{Observed: Observed{NewerData: tt.newerData}}
-		s.Machine = New(s.clock, Config{Policy: NewPolicy(SeedConfig{}), Self: b1, Cluster: tt.cluster}, nil)
-		actions := s.send(Start{})
-		expect(t, name, s.Status().State, tt.want)
-		expect(t, name+": bootstraps", has[Bootstrap](actions), tt.want == Joining)
-		expect(t, name+": enters a new cluster", has[Enter](actions), false)
-	}
+func TestStandaloneNodeResumesInterruptedBootstrap(t *testing.T) {
+	s := new(subject)
+	s.Machine = New(s.clock, Config{Policy: NewPolicy(SeedConfig{}), Self: b1, Cluster: 7}, nil)
+	actions := s.send(Start{})
+	expect(t, "state", s.Status().State, Joining)
+	expect(t, "bootstraps", has[Bootstrap](actions), true)
+	expect(t, "enters a new cluster", has[Enter](actions), false)
 }
 
 func TestInitialConfiguration(t *testing.T) {

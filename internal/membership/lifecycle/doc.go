@@ -23,7 +23,7 @@
 //	Discovering    Promised       it grants a promise
 //	Discovering    Bootstrapping  a quorum of seeds is in no cluster, and it bears the smallest name among them
 //	Discovering    Joining        a peer knows a leader, or the node lists no seeds and bootstraps alone
-//	Discovering    Stopped        the seeds ignore it, or it cannot read its data
+//	Discovering    Stopped        the seeds ignore it
 //	Promised       Discovering    the bootstrapper aborts its attempt, or needs no vote from it
 //	Promised       Joining        the bootstrapper's cluster makes contact or lists it, or a peer knows a leader
 //	Promised       Stopped        the bootstrapper is gone or ignored, or as in Discovering

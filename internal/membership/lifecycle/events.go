@@ -24,7 +24,6 @@ type Peer struct {
 	LastLog      protocol.LogPosition
 	KnowsSender  bool // that configuration includes this node
 	Durable      bool // it uses a data directory
-	HasNewerData bool // that directory holds data of a newer release
 	OutOfService bool // it is catching up or stopping
 }
 
@@ -40,7 +39,6 @@ type Observed struct {
 	LastLog         protocol.LogPosition // only before a Polled or a ConsentRequest, because it takes a disk read
 	PendingChange   uint64               // along with LastLog: the index of that configuration, or 0 if it is committed
 	HasState        bool                 // the state machine was not dropped to make room for a snapshot
-	NewerData       error                // not nil if the data directory holds data of a newer release
 
 	Seeds     []string // the seed list, in the form in which nodes compare it
 	SeedAddrs []string // the addresses that it recently resolved to

@@ -31,7 +31,7 @@ func (m *Machine) stepResuming(e Event) {
 	case Start:
 		switch {
 		case !m.cfg.HasLog && m.cfg.standalone: // it crashed during its bootstrap
-			m.bootstrapAlone()
+			m.bootstrap(nil)
 		case !m.cfg.HasLog || !m.hasOtherVoters() || m.recoveredAs == m.cfg.Self.Incarnation():
 			m.resume()
 			if m.isVoter() {

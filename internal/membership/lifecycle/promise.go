@@ -59,8 +59,6 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 		return fmt.Errorf("seed list mismatch: %s has %v, the request has %v", self, m.local.Seeds, q.From.Seeds)
 	case m.mustAwaitContact(): // the bootstrapper's own wait may be over
 		return fmt.Errorf("%s is waiting to rejoin its previous cluster", self)
-	case m.local.NewerData != nil && q.Attempt.NextIncarnation == 0: // a recovering node brings its own data
-		return fmt.Errorf("%s holds data of a newer release", self)
 	case m.search.survivor != "" && q.Attempt.NextIncarnation == 0: // the bootstrapper may be unable to reach it
 		return fmt.Errorf("%s is waiting for the cluster of %s", self, m.search.survivor)
 	case slices.Contains(m.ignored, bootstrapper.Incarnation()):

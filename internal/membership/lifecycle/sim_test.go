@@ -80,7 +80,6 @@ const (
 	restarting fault = "restarting" // it rejects requests
 	foreign    fault = "foreign"    // it belongs to another deployment
 	badDisk    fault = "bad-disk"   // Enter fails
-	newerData  fault = "newer-data" // its directory holds data of a newer release
 	noState    fault = "no-state"   // it waits for a snapshot
 	noClock    fault = "no-clock"   // it waits for the cluster time
 	slow       fault = "slow"       // it does not catch up
@@ -188,8 +187,6 @@ func (w *world) seedAddrs(n *node) []string {
 	return n.seeds
 }
 
-var errNewerRelease = errors.New("data of a newer release")
-
 func (w *world) observe(n *node, next Event) Observed {
 	o := Observed{
 		Leader: n.leader, Members: n.log.members, Voters: n.log.voters, HasState: !n.has(noState),
@@ -204,9 +201,6 @@ func (w *world) observe(n *node, next Event) Observed {
 	case Polled, ConsentRequest:
 		o.LastLog, o.PendingChange = n.log.last, n.log.pending
 	}
-	if n.has(newerData) {
-		o.NewerData = errNewerRelease
-	}
 	return o
 }
 
@@ -217,7 +211,7 @@ func describe(n *node, from transport.NodeID) Peer {
 		ID: n.ID, Cluster: n.cluster, Replaced: n.log.replaced, Seeds: n.seeds, Quorum: n.policy.BootstrapQuorum,
 		Protocol: protocol.Newest, Status: s, Leader: n.leader, Voters: n.log.voters,
 		LastLog: n.log.last, KnowsSender: slices.Contains(n.log.members, from), Durable: n.durable,
-		HasNewerData: n.has(newerData), OutOfService: n.has(noState),
+		OutOfService: n.has(noState),
 	}
 }
 

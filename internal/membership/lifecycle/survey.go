@@ -64,26 +64,15 @@ func (s *survey) isViable(member Peer) bool {
 }
 
 // countVoters classifies the voters of a cluster as lost, unresponsive or alive.
-//
-// A voter that was rolled back to an older release restarts empty, but can return with its data after an upgrade.
-// It counts as unresponsive if counting it as lost would make the others drop their data.
 func (s *survey) countVoters(cluster transport.ClusterID, voters []transport.NodeID) quorum.Voters {
 	c := quorum.Voters{All: len(voters)}
-	rolledBack := 0
 	for _, id := range voters {
 		switch r := s.at(id.Name()); {
 		case s.isLost(cluster, id):
 			c.Lost++
-			if r.HasNewerData {
-				rolledBack++
-			}
 		case r.Outcome != Responded && id != s.cfg.Self:
 			c.Unresponsive++
 		}
-	}
-	if safeDecision(c) == quorum.Abandon {
-		c.Lost -= rolledBack
-		c.Unresponsive += rolledBack
 	}
 	return c
 }

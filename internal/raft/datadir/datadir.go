@@ -23,7 +23,7 @@
 //     move, the next one completes it.
 //   - [Dir.Clear] empties the directory as a new incarnation does, and removes the identity last.
 //   - The identity records the highest protocol version of any file. A release that does not
-//     support that version sets the files aside.
+//     support that version rejects the directory.
 package datadir
 
 import (
@@ -34,6 +34,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
@@ -66,8 +67,9 @@ type Dir struct {
 	cluster     transport.ClusterID // if 0, the next call to Identity starts a new incarnation
 	watched     []watchedFile       // the files that Check expects, starting with the directory
 
-	keepPartitions bool // the next incarnation inherits the partition files; see Invalidate
-	versionState
+	keepPartitions bool          // the next incarnation inherits the partition files; see Invalidate
+	version        atomic.Uint32 // the protocol version in the identity file; read without mu
+	raisedBy       string        // the imdgo release that last raised version
 }
 
 // Path returns the path of the directory.
@@ -86,7 +88,7 @@ func (d *Dir) identityPath() string  { return filepath.Join(d.path, "identity") 
 func (d *Dir) snapshotsPath() string { return filepath.Join(d.path, "snapshots") }
 
 // Open opens and locks a data directory, creating it if necessary. addr is the node's address, and release is
-// the running imdgo release.
+// the running imdgo release. Open does not change a directory that belongs to another node or a newer release.
 func Open(path, addr, clusterName, release string) (*Dir, error) {
 	path, err := filepath.Abs(path) // the process may change its working directory
 	if err != nil {
@@ -115,17 +117,14 @@ func (d *Dir) Close() error { return d.lock.Close() }
 
 // load reads the identity file, checks that it belongs to this node, and completes an interrupted Replace.
 func (d *Dir) load() error {
-	if err := d.moveNewerReleaseFiles(); err != nil {
-		return fmt.Errorf("moving files written by a newer release: %w", err)
-	}
-	if d.NewerReleaseError() != nil {
-		return nil
-	}
 	id, err := readIdentity(d.identityPath())
 	if errors.Is(err, fs.ErrNotExist) {
 		return d.expectEmpty()
 	}
 	if err != nil {
+		return err
+	}
+	if err := d.checkVersion(id); err != nil {
 		return err
 	}
 	if err := d.checkOwner(id); err != nil {
@@ -274,9 +273,6 @@ func (d *Dir) Join(incarnation transport.Incarnation, cluster transport.ClusterI
 
 // Clear removes everything from the directory. The incarnation must no longer be running.
 func (d *Dir) Clear() error {
-	if err := d.DropNewerRelease(); err != nil {
-		return err
-	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.keepPartitions = false

@@ -27,7 +27,7 @@ func TestGoldenIdentity(t *testing.T) {
 	}
 }
 
-// The golden directory of package integration holds none of these subdirectories.
+// The golden directory of package integration does not hold this subdirectory.
 func TestGoldenSubdirectories(t *testing.T) {
-	golden.Bytes(t, "subdirectories", fmt.Appendln(nil, newerDirName, droppedDirName, new(Dir).stagingPath()))
+	golden.Bytes(t, "subdirectories", fmt.Appendln(nil, new(Dir).stagingPath()))
 }

@@ -121,13 +121,19 @@ func (c *cluster) run(r release, nodes ...*node) {
 	}
 }
 
+// stop closes a node's cache, and ends its process.
+func (c *cluster) stop(n *node) {
+	c.t.Helper()
+	n.serving.Store(nil)
+	must(c.t, n.call("Close", true))
+	n.kill()
+}
+
 // replace restarts nodes with another release, one at a time.
 func (c *cluster) replace(r release, nodes ...*node) {
 	c.t.Helper()
 	for _, n := range nodes {
-		n.serving.Store(nil)
-		must(c.t, n.call("Close", true))
-		n.kill()
+		c.stop(n)
 		c.run(r, n)
 	}
 }

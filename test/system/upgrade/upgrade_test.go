@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -38,14 +37,14 @@ func TestRolls(t *testing.T) {
 			c.load()
 			for range *rolls {
 				start := time.Now()
-				c.roll(random, newer, func(done, left []*node) {
+				c.roll(random, c.run, newer, func(done, left []*node) {
 					if len(left) > 0 {
 						c.expectRejection(done[0], left...)
 					}
 				})
 				c.awaitUpgrade(c.nodes[0])
 				c.check(c.nodes[0])
-				c.roll(random, older, func(done, left []*node) {
+				c.roll(random, c.rollBack, older, func(done, left []*node) {
 					if len(left) > 0 {
 						c.expectRejection(left[0], done...)
 					}
@@ -61,7 +60,7 @@ func TestRolls(t *testing.T) {
 
 // roll restarts all nodes with a release, in random order. It kills a third of the processes, and closes
 // the others. It calls step after each node.
-func (c *cluster) roll(random *rand.Rand, to release, step func(done, left []*node)) {
+func (c *cluster) roll(random *rand.Rand, start func(release, ...*node), to release, step func(done, left []*node)) {
 	c.t.Helper()
 	nodes := slices.Clone(c.nodes)
 	random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
@@ -69,15 +68,37 @@ func (c *cluster) roll(random *rand.Rand, to release, step func(done, left []*no
 		before := len(c.written())
 		if random.IntN(3) == 0 {
 			n.kill()
-			c.run(to, n)
 		} else {
-			c.replace(to, n)
+			c.stop(n)
 		}
+		start(to, n)
 		step(nodes[:i+1], nodes[i+1:])
 		if c.check(n); len(c.written()) == before {
 			c.t.Fatal("no background write succeeded")
 		}
 	}
+}
+
+// rollBack runs nodes with an earlier release, one at a time. It removes a data directory if the release says to.
+func (c *cluster) rollBack(r release, nodes ...*node) {
+	c.t.Helper()
+	for _, n := range nodes {
+		if n.dir != "" && c.rejectsDirectory(r, n) {
+			must(c.t, os.RemoveAll(n.dir))
+		}
+		c.run(r, n)
+	}
+}
+
+// rejectsDirectory reports whether a release exits with the advice for a rollback. It leaves the node stopped.
+func (c *cluster) rejectsDirectory(r release, n *node) bool {
+	c.t.Helper()
+	const advice = "remove the directory on one node at a time, and wait for WaitReady"
+	offset := len(c.log.String())
+	c.start(r, n)
+	err := n.call("Close", true)
+	n.kill()
+	return err != nil && strings.Contains(c.log.String()[offset:], advice)
 }
 
 // The same holds between the checkout and the latest release, and also the first release, because users may
@@ -100,8 +121,8 @@ func TestEarlierReleases(t *testing.T) {
 				c.run(released, c.nodes...)
 				c.fill(c.nodes[0], 50)
 				c.load()
-				c.roll(random, older, func(_, _ []*node) {})
-				c.roll(random, released, func(_, _ []*node) {})
+				c.roll(random, c.run, older, func(_, _ []*node) {})
+				c.roll(random, c.rollBack, released, func(_, _ []*node) {})
 			})
 		})
 	}
@@ -137,47 +158,31 @@ func TestRollbackOfPartialUpgrade(t *testing.T) {
 	c.check(c.nodes[0])
 }
 
-// If all nodes are rolled back simultaneously, they bootstrap no cluster, and report why. The newer release
-// then finds all entries again, even if the nodes get it one at a time.
+// If all nodes are rolled back simultaneously, none starts. The newer release then finds all entries again, and the
+// procedure in the error keeps them, with no other wait than WaitReady.
 func TestSimultaneousRollback(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, true)
 	c.run(newer, c.nodes...)
 	c.awaitUpgrade(c.nodes[0])
-	c.fill(c.nodes[0], 20)
+	c.fill(c.nodes[0], 100)
 	c.check(c.nodes[0])
-	for range 2 { // the second process finds the files where the first one moved them
-		for _, n := range c.nodes {
-			n.kill()
-		}
-		c.start(older, c.nodes...)
-		for _, n := range c.nodes {
-			err := n.call("Ready", 1500*time.Millisecond) // in total, longer than a bootstrap takes
-			if err == nil || !strings.Contains(err.Error(), "or delete the directory to start empty") {
-				t.Fatalf("Ready = %v, want an error about the data directory", err)
-			}
+	for _, n := range c.nodes {
+		n.kill()
+	}
+	for _, n := range c.nodes {
+		if !c.rejectsDirectory(older, n) {
+			t.Fatalf("the older release accepted the directory of %s", n.addr)
 		}
 	}
-	c.nodes[0].kill()
-	c.start(newer, c.nodes[0]) // it must not mistake the other two for nodes that lost their entries
-	c.eventually(func() error {
-		err := c.nodes[0].call("Ready", 100*time.Millisecond)
-		if err != nil && strings.Contains(err.Error(), "was last used by a newer release") {
-			return nil
-		}
-		return fmt.Errorf("unexpected result of Ready: %v", err)
-	})
-	c.nodes[1].kill()
-	c.run(newer, c.nodes[1])
-	c.check(c.nodes[1])
-	c.replace(newer, c.nodes[2])
-	c.awaitUpgrade(c.nodes[0])
+	c.run(newer, c.nodes...)
+	c.check(c.nodes[0])
 
-	c.replace(older, c.nodes[0])
-	c.expectEvent("data_dir_too_new")
-	if files, err := filepath.Glob(filepath.Join(c.nodes[0].dir, "later-release*")); err != nil || len(files) > 0 {
-		t.Errorf("the node has joined, but kept %q: %v", files, err)
+	for _, n := range c.nodes {
+		c.stop(n)
+		c.rollBack(older, n)
 	}
+	c.check(c.nodes[0])
 }
 
 // One of two voters restarts with the older release. The other has no quorum without it, so no log entry
@@ -189,7 +194,7 @@ func TestRollbackOfHalfOfTheVoters(t *testing.T) {
 		c.awaitUpgrade(c.nodes[0])
 		c.fill(c.nodes[0], 20)
 		c.nodes[1].kill()
-		c.run(older, c.nodes[1])
+		c.rollBack(older, c.nodes[1])
 		c.expectEvent("cluster_recovered")
 		c.check(c.nodes[1])
 	})
@@ -233,8 +238,7 @@ func TestMemberMissesUpgrade(t *testing.T) {
 	c.run(older, c.nodes[2])
 	c.expectEvent("protocol_downgraded")
 	c.check(c.nodes[2])
-	if _, err := os.Stat(filepath.Join(c.nodes[2].dir, "later-release")); err == nil ||
-		strings.Contains(c.log.String(), "event=member_replaced") {
+	if strings.Contains(c.log.String(), "event=member_replaced") {
 		t.Error("the member did not resume from its data directory")
 	}
 }
