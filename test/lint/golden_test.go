@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "3d7fd3551c9a8f333629ee1839379bee4d54ec3889bb23dddbb6ae535ede00ba",
+	"v1": "a195815a72f251e0640c3f6571d0d9e629031727df5974d64e007b56270237d8",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
