@@ -82,7 +82,8 @@ func (p *LRU[E]) Victims(yield func(e E) bool) {
 	var none E
 	for e := p.victims.oldest; e != none; {
 		newer := e.Hook().prev
-		if p.reclaim(e) {
+		reclaimed := p.reclaim(e)
+		if reclaimed {
 			p.push(e)
 		} else if !yield(e) {
 			return
@@ -105,7 +106,11 @@ func (p *LRU[E]) Oldest() (at uint64, ok bool) {
 		if !found {
 			return p.oldestTime(&p.victims)
 		}
-		if n == maxOldestSkips || p.takeReads(e) == 0 {
+		if n == maxOldestSkips {
+			return p.queuedAt(e), true
+		}
+		reads := p.takeReads(e)
+		if reads == 0 {
 			return p.queuedAt(e), true
 		}
 		p.reinsert(e)
@@ -121,7 +126,8 @@ func (p *LRU[E]) push(e E) {
 func (p *LRU[E]) next() E {
 	for n := 0; ; n++ {
 		e, _, _ := p.queue.GetOldest()
-		if p.takeReads(e) > 0 && n < maxSkips {
+		reads := p.takeReads(e)
+		if reads > 0 && n < maxSkips {
 			p.reinsert(e)
 			continue
 		}

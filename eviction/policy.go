@@ -166,7 +166,8 @@ func (b *base[E]) addVictim(e E, origin queueID) {
 // reclaim removes e from the victims if it was read after being selected, and reports whether it did. The
 // caller then reinserts e.
 func (b *base[E]) reclaim(e E) bool {
-	if b.takeReads(e) == 0 {
+	reads := b.takeReads(e)
+	if reads == 0 {
 		return false
 	}
 	b.victims.remove(e)

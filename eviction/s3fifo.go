@@ -56,12 +56,14 @@ func (p *S3FIFO[E]) Add(e E) {
 	if p.reuse.needsProbes() {
 		p.reuse.recordAddition(hash, p.additions)
 	}
-	if p.admitToMain(hash) {
+	admitted := p.admitToMain(hash)
+	if admitted {
 		p.main.push(e, mainQueue)
 	} else {
 		p.small.push(e, smallQueue)
 	}
-	if p.updatePeak() {
+	grew := p.updatePeak()
+	if grew {
 		p.shrinkSmall()
 	}
 }
@@ -129,7 +131,8 @@ func (p *S3FIFO[E]) Victims(yield func(e E) bool) {
 	var none E
 	for e := p.victims.oldest; e != none; {
 		newer := e.Hook().prev
-		if p.reclaim(e) {
+		reclaimed := p.reclaim(e)
+		if reclaimed {
 			p.main.push(e, mainQueue)
 		} else if !yield(e) {
 			return
@@ -220,8 +223,14 @@ func (p *S3FIFO[E]) nextVictim() E {
 			p.reuse.recordRead(p.entries)
 		}
 		cold := reads < minReads && !elsewhere
-		if n == maxSkips || (cold && !p.shouldSpare(e, reads)) {
+		if n == maxSkips {
 			return e
+		}
+		if cold {
+			spared := p.shouldSpare(e, reads)
+			if !spared {
+				return e
+			}
 		}
 		p.reinsert(e, reads)
 	}
@@ -254,7 +263,8 @@ func (p *S3FIFO[E]) shouldSpare(e E, reads uint32) bool {
 // becomes reads-1; otherwise it is cleared.
 func (p *S3FIFO[E]) reinsert(e E, reads uint32) {
 	remaining := uint32(0)
-	if p.unlink(e) == mainQueue && reads > 0 {
+	from := p.unlink(e)
+	if from == mainQueue && reads > 0 {
 		remaining = reads - 1
 	}
 	p.resetAge(e, remaining)

@@ -266,7 +266,8 @@ func (logs *ChangeLogs) publish() {
 	clear(logs.modified)
 	logs.modified = logs.modified[:0]
 	for logs.bytes > logs.limit+logs.borrowed() {
-		if !logs.shrink() {
+		shrunk := logs.shrink()
+		if !shrunk {
 			break
 		}
 	}

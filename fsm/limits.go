@@ -127,12 +127,14 @@ func (l *limiter) reserve(s *mapState, g growth, overwritten []*store.Entry) com
 	entries := s.entries.Len()
 	bytes := s.cost
 	for !s.fits(g) && (s.policy == nil || !s.hasShrunkBy(g, entries, bytes)) {
-		if l.expireNext(s) == 0 {
+		expired := l.expireNext(s)
+		if expired == 0 {
 			break
 		}
 	}
 	for !l.fits(g) || !l.fitsPinnedLimit(s, g) {
-		if l.expireNext(nil) == 0 {
+		expired := l.expireNext(nil)
+		if expired == 0 {
 			break
 		}
 	}
@@ -148,7 +150,8 @@ func (l *limiter) reserve(s *mapState, g growth, overwritten []*store.Entry) com
 		return command.OutOfMemory
 	}
 	for !s.fits(g) && !s.hasShrunkBy(g, entries, bytes) {
-		if !l.victims.evictNext(s, overwritten) {
+		evicted := l.victims.evictNext(s, overwritten)
+		if !evicted {
 			l.byteGrowth.underestimated = true
 			s.byteGrowth.underestimated = true
 			s.entryGrowth.underestimated = true
@@ -156,7 +159,8 @@ func (l *limiter) reserve(s *mapState, g growth, overwritten []*store.Entry) com
 		}
 	}
 	for !l.fits(g) {
-		if !l.victims.evictNext(nil, overwritten) {
+		evicted := l.victims.evictNext(nil, overwritten)
+		if !evicted {
 			l.byteGrowth.underestimated = true
 			return command.Retry
 		}

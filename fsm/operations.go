@@ -120,9 +120,12 @@ func (x *executor) set(s *mapState, op *command.Op) command.Result {
 		}
 	}
 	g := s.growthOf(e, op.Key, op.Value, op.Tags)
-	if !x.limiter.fitsAllLimits(s, g) && s.removeExpired(entryList(e)) {
-		e = nil
-		g = s.growthOf(nil, op.Key, op.Value, op.Tags)
+	if !x.limiter.fitsAllLimits(s, g) {
+		removed := s.removeExpired(entryList(e))
+		if removed {
+			e = nil
+			g = s.growthOf(nil, op.Key, op.Value, op.Tags)
+		}
 	}
 	code := x.limiter.reserve(s, g, entryList(e))
 	if code != command.Applied {
@@ -251,8 +254,11 @@ func (x *executor) reserveMany(s *mapState, op *command.Op) ([]*store.Entry, com
 		return nil, x.limiter.reserve(s, maxGrowth, nil)
 	}
 	overwritten, g := s.overwrittenEntries(op, maxGrowth)
-	if !x.limiter.fitsAllLimits(s, g) && s.removeExpired(overwritten) {
-		overwritten, g = s.overwrittenEntries(op, maxGrowth)
+	if !x.limiter.fitsAllLimits(s, g) {
+		removed := s.removeExpired(overwritten)
+		if removed {
+			overwritten, g = s.overwrittenEntries(op, maxGrowth)
+		}
 	}
 	return overwritten, x.limiter.reserve(s, g, overwritten)
 }

@@ -146,7 +146,8 @@ func (w *worklist) addOldestVictims(v *command.Victims, need int64) {
 			return
 		}
 		before := s.proposed.cost
-		if !s.addTurn(v, need) {
+		hasMore := s.addTurn(v, need)
+		if !hasMore {
 			w.evictable.Remove(s) // it has no victims left; resetProposals adds it back
 		}
 		need -= s.proposed.cost - before

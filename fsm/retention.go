@@ -92,7 +92,8 @@ func (r *mapRetention) retain(e *store.Entry) bool {
 }
 
 func (r *mapRetention) retainRemoved(e *store.Entry) {
-	if r.retain(e) {
+	retained := r.retain(e)
+	if retained {
 		r.removed = append(r.removed, e)
 		r.parent.add(removedCost(e))
 	}

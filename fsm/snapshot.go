@@ -291,7 +291,8 @@ func (b *Builder) readEntry(r []byte) error {
 		return malformed("invalid entry value: %d bytes, creation time %d, format %x", len(r[n:]), birth, format)
 	}
 	v := store.NewValue(store.Header{Version: version, Expiry: expiry, Format: format, Birth: birth}, r[n:], tags)
-	if !b.current.restore(alias(r[:n]), v) {
+	restored := b.current.restore(alias(r[:n]), v)
+	if !restored {
 		return malformed("duplicate key in map")
 	}
 	if st := b.state; st.used > st.limit {

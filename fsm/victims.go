@@ -51,7 +51,8 @@ func (v *victims) read(maps map[string]*mapState, encoded *command.Victims) erro
 func (v *victims) evictNext(s *mapState, overwritten []*store.Entry) bool {
 	if s == nil {
 		for ; v.next < len(v.runs); v.next++ {
-			if v.evictFrom(&v.runs[v.next], overwritten) {
+			evicted := v.evictFrom(&v.runs[v.next], overwritten)
+			if evicted {
 				return true
 			}
 		}
@@ -59,7 +60,8 @@ func (v *victims) evictNext(s *mapState, overwritten []*store.Entry) bool {
 	}
 	for s.victimRuns.first != 0 {
 		r := &v.runs[s.victimRuns.first-1]
-		if v.evictFrom(r, overwritten) {
+		evicted := v.evictFrom(r, overwritten)
+		if evicted {
 			s.table.removalCounts.evictedByMapLimits.Add(1)
 			return true
 		}
@@ -75,7 +77,8 @@ func (v *victims) evictFrom(r *victimRun, overwritten []*store.Entry) bool {
 		if !ok {
 			return false
 		}
-		if r.owner.evict(key, version, overwritten) {
+		evicted := r.owner.evict(key, version, overwritten)
+		if evicted {
 			v.evictions.Add(1)
 			r.owner.table.removalCounts.evicted.Add(1)
 			return true

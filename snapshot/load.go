@@ -139,7 +139,7 @@ func (f *FileStore) hasMismatchedID(name string) bool {
 	}
 	defer file.Close() // read-only
 	var meta struct{ ID string }
-	if json.NewDecoder(file).Decode(&meta) != nil || meta.ID == name {
+	if err := json.NewDecoder(file).Decode(&meta); err != nil || meta.ID == name {
 		return false
 	}
 	f.cfg.Log.Warn("removing corrupt snapshot", "event", "snapshot_corrupted", "path", filepath.Dir(file.Name()),

@@ -79,7 +79,12 @@ func (l *Local) OnShrink(f func()) {
 
 // Shrink calls the functions that were passed to [Local.OnShrink], if the limit has fallen since it last did.
 func (l *Local) Shrink() {
-	if all := l.onShrink.Load(); all != nil && l.lowered.Swap(false) {
+	all := l.onShrink.Load()
+	if all == nil {
+		return
+	}
+	lowered := l.lowered.Swap(false)
+	if lowered {
 		for _, f := range *all {
 			f()
 		}

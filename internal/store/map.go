@@ -91,7 +91,8 @@ func (m *Map) Insert(key string, v *Value, now int64) *Entry {
 	e := newEntry(key)
 	e.value.Store(v)
 	e.size = v.size()
-	if !m.index.add(m.index.hash(key), e, m.count.Load()+1) {
+	added := m.index.add(m.index.hash(key), e, m.count.Load()+1)
+	if !added {
 		return nil
 	}
 	m.sequence.add(e)

@@ -59,7 +59,11 @@ func (b *ReadBudget) add(t *readTable, hash uint32, f Found) {
 	e := f.Entry
 	cost := slotCost + f.Decoded.bytes()
 	for room := int64(evictionStep); room < cost; room += evictionStep {
-		if !b.fits(room) && !b.tryEvictFor(room, cost) {
+		if b.fits(room) {
+			continue
+		}
+		evicted := b.tryEvictFor(room, cost)
+		if !evicted {
 			return
 		}
 	}

@@ -24,7 +24,11 @@ type readList struct {
 // Add records a read of e. It takes no lock.
 func (r *ReadReport) Add(e *Entry) {
 	l := &r.lists[r.current.Load()]
-	if l.n.Load() >= maxReportedReads || !e.hook.Flag() {
+	if l.n.Load() >= maxReportedReads {
+		return
+	}
+	first := e.hook.Flag()
+	if !first {
 		return
 	}
 	if i := l.n.Add(1) - 1; i < maxReportedReads {
