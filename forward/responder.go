@@ -92,7 +92,8 @@ func appendResults(b []byte, results []command.Result, timestamp int64, index ui
 // decodeResults decodes the response to a batch of count operations.
 func decodeResults(b []byte, count int) (results []command.Result, timestamp int64, index uint64, ok bool) {
 	r := codec.Reader{Rest: b}
-	if r.Byte("rejection") != 0 {
+	rejection := r.Byte("rejection")
+	if rejection != 0 {
 		return nil, 0, 0, false
 	}
 	timestamp = int64(r.Uint64("time"))

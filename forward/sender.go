@@ -85,7 +85,12 @@ func (s *Sender) step() time.Duration {
 		s.setConn(c)
 	}
 	delay := s.queue.gatherDelay() // before sendAll, so that a delay which ends in between is not missed
-	if c.newlyRejected() || !s.sendAll(c) {
+	rejected := c.newlyRejected()
+	if rejected {
+		return s.backOff(leader)
+	}
+	sent := s.sendAll(c)
+	if !sent {
 		return s.backOff(leader)
 	}
 	return cmp.Or(delay, maxBackoff)
@@ -103,7 +108,8 @@ func (s *Sender) sendAll(c *leaderConn) bool {
 			s.disconnect()
 			return false
 		}
-		if c.newlyRejected() {
+		rejected := c.newlyRejected()
+		if rejected {
 			return false
 		}
 	}

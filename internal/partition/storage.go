@@ -136,7 +136,8 @@ func (s diskStorage) loadPrevious() *processRef {
 		_, err = fmt.Sscan(string(b), &id, &text)
 	}
 	number, numberErr := transport.ParseIncarnation(text) // cluster IDs use the same format
-	if err = errors.Join(err, numberErr); err != nil {
+	err = errors.Join(err, numberErr)
+	if err != nil {
 		s.log.Error("failed to read previous cluster ID; partition replicas from before the last Recover are lost",
 			"event", "recovery_persist_failed", "path", s.previousPath(), "error", err)
 		return nil

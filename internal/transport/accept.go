@@ -55,7 +55,8 @@ func (p *Port) handle(c *conn, h *handshake) {
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(p.cfg.HandshakeTimeout))
 	info, ok := p.acceptHandshake(c)
-	if !p.pending.finish(h) || !ok { // call finish even if the handshake failed, to free its slot
+	wasPending := p.pending.finish(h) // even if the handshake failed, to free its slot
+	if !wasPending || !ok {
 		return
 	}
 	p.pending.markKnown(c.RemoteAddr())
@@ -74,7 +75,8 @@ func (p *Port) acceptHandshake(c *conn) (info ConnInfo, ok bool) {
 	}
 	if err != nil {
 		p.cfg.Logger.Debug("inbound handshake failed", "from", c.RemoteAddr(), "error", err)
-		if !p.tlsRejections.recordTLS(hostOf(c.RemoteAddr().String()), err) {
+		rejected := p.tlsRejections.recordTLS(hostOf(c.RemoteAddr().String()), err)
+		if !rejected {
 			p.counts.malformed.Add(1)
 		}
 		if errors.Is(err, errTLSMismatch) {
@@ -119,7 +121,9 @@ func (p *Port) admit(c *conn, pre preamble, info *ConnInfo) Rejection {
 		return UnknownPurpose
 	case info.Self == 0:
 		return NotReady
-	case !p.reserveInbound(c):
+	}
+	reserved := p.reserveInbound(c)
+	if !reserved {
 		return Busy
 	}
 	return Admitted

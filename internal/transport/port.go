@@ -123,7 +123,8 @@ func (p *Port) openConns() (conns []*conn) {
 // and returns nil.
 func (p *Port) track(nc net.Conn) *conn {
 	c := &conn{Conn: nc, socket: nc, port: p}
-	if !p.add(c) {
+	added := p.add(c)
+	if !added {
 		_ = nc.Close()
 		return nil
 	}

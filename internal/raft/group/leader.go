@@ -128,7 +128,8 @@ func (h *leaderHooks) Prepare(ctx context.Context) bool {
 	r.Versions.proposed.Store(0) // discard any protocol version proposed in an earlier term
 	r.State().Visibility.FinishReplay()
 	r.group.visibleFrom.Store(0) // a leader's state includes every acknowledged write
-	if !h.PrepareLeadership(ctx) {
+	prepared := h.PrepareLeadership(ctx)
+	if !prepared {
 		return false
 	}
 	r.time.caughtUp.Store(true)
@@ -161,7 +162,8 @@ func (l leaderLog) CatchUp(ctx context.Context) bool {
 	if err := l.log.GetLog(l.raft.LastIndex(), &last); err == nil {
 		index = lastCommand(l.log, last, l.fsm.lastApplied.Load)
 	}
-	if !l.fsm.awaitApplied(ctx, index) {
+	applied := l.fsm.awaitApplied(ctx, index)
+	if !applied {
 		return false
 	}
 	l.fsm.applied() // takes the lock, and so waits until Apply has also updated the clock

@@ -174,7 +174,8 @@ func (l *Leadership) transfer(term uint64, to transport.NodeID) error {
 		return raft.ErrLeadershipTransferInProgress
 	}
 	defer l.gate.closed.Store(false)
-	if !l.attempts.add(term, to) {
+	first := l.attempts.add(term, to)
+	if !first {
 		return ErrTransferAttempted
 	}
 	err := l.awaitStep(r.life.ctx, term, transferFlushTimeout, func() bool {

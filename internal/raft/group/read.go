@@ -201,7 +201,8 @@ func (r *Replica) ReadIndex(ctx context.Context) (ReadIndex, error) {
 	}
 	p.Index = lastCommand(r.log, entry, r.fsm.lastApplied.Load)
 	failpoint.At("read index taken", r.Clock().Source)
-	if !r.confirmTerm(ctx, term) {
+	confirmed := r.confirmTerm(ctx, term)
+	if !confirmed {
 		return ReadIndex{}, errNotConfirmed
 	}
 	return p, nil

@@ -30,7 +30,8 @@ func (k *timekeeper) observeSnapshot(timestamp int64) {
 // their timestamps as the current time would make expired cache entries visible.
 func (k *timekeeper) observe(timestamp int64, index, term uint64) {
 	r := k.replica
-	if !k.isRecent(index, term) {
+	recent := k.isRecent(index, term)
+	if !recent {
 		k.observeOldTimestamp(timestamp)
 		return
 	}

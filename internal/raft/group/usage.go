@@ -86,7 +86,8 @@ func (m *stateMachine) keepWithinBudget() {
 		if u.Accounted <= u.Budget {
 			return
 		}
-		if m.group.State.ChangeLogs.Drop() {
+		dropped := m.group.State.ChangeLogs.Drop()
+		if dropped {
 			continue
 		}
 		abortedSnapshot := m.group.State.Views.Abort(errSnapshotOverBudget)

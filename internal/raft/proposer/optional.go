@@ -170,7 +170,12 @@ func (l *leadership) nextBatch() []submission {
 	if waiting == 0 || room <= 0 {
 		return batch
 	}
-	if l.yieldsToTransfer() || l.followers.areBehind() {
+	yields := l.yieldsToTransfer()
+	if yields {
+		return batch
+	}
+	behind := l.followers.areBehind()
+	if behind {
 		return batch
 	}
 	if len(batch) == 0 && l.commits.needsRoundTrip(waiting) {

@@ -22,7 +22,7 @@ func (t *Transport) ConfirmLeadership(ctx context.Context, voters []transport.No
 			r, decodeErr := decodeReply(b, term)
 			results <- err == nil && decodeErr == nil && r.success && r.term == term
 		}}
-		if stream.Send(sent, true) != nil {
+		if err := stream.Send(sent, true); err != nil {
 			results <- false // the pool is closed, or the voter has restarted as a new incarnation
 			continue
 		}

@@ -84,8 +84,11 @@ const knownSenderTTL = time.Second
 // admits reports whether to accept q, which claims to come from the given cluster. It returns wouldBlock if
 // deciding requires blocking and mayBlock is false.
 func (t *Transport) admits(cluster transport.ClusterID, q *rpc.Incoming, mayBlock bool) (admitted, wouldBlock bool) {
-	if (cluster == 0 || cluster != t.cfg.Cluster()) && !t.cfg.Admit(cluster, q.Incarnation) {
-		return false, false
+	if cluster == 0 || cluster != t.cfg.Cluster() {
+		accepted := t.cfg.Admit(cluster, q.Incarnation)
+		if !accepted {
+			return false, false
+		}
 	}
 	k := t.lastSender.Load()
 	isLastSender := k != nil && k.incarnation == q.Incarnation && k.addr == q.Addr

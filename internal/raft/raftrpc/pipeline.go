@@ -111,7 +111,8 @@ func (p *pipeline) sendParts(args *raft.AppendEntriesRequest,
 // following ones too.
 func (p *pipeline) send(args, original *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
-	if !p.reserve() {
+	reserved := p.reserve()
+	if !reserved {
 		p.shutdown()
 		return nil, raft.ErrPipelineShutdown
 	}

@@ -245,7 +245,8 @@ func (t *Transport) appendOnce(id, target transport.NodeID, q *raft.AppendEntrie
 	for {
 		select {
 		case <-future.(*appendFuture).done:
-			if err = future.Error(); err == nil && !resp.Success {
+			err = future.Error()
+			if err == nil && !resp.Success {
 				t.Progress.forget(id)
 			}
 			return err
@@ -409,7 +410,8 @@ func (t *Transport) awaitFollower(id, target transport.NodeID, term uint64, snap
 		defer cancel()
 		return t.cfg.Pool.Ping(ctx, addr)
 	}
-	if err = ping(); err == nil {
+	err = ping()
+	if err == nil {
 		return nil
 	}
 	if c, ok := snapshot.(io.Closer); ok {
@@ -466,7 +468,8 @@ func (t *Transport) Campaign(ctx context.Context) error {
 		ID:              self,
 		Addr:            self,
 	}})
-	if err = errors.Join(err, response.Error); err != nil {
+	err = errors.Join(err, response.Error)
+	if err != nil {
 		return fmt.Errorf("starting election: %w", err)
 	}
 	return nil

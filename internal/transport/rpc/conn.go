@@ -271,11 +271,15 @@ func (c *conn) releaseResponses(n int64) {
 // flush writes the output, unless isWriter, the result of claimWriter, is false. If mayBlock is false, it
 // leaves the write to another goroutine.
 func (c *conn) flush(isWriter, mayBlock bool) {
-	switch {
-	case !isWriter:
-	case mayBlock:
+	if !isWriter {
+		return
+	}
+	if mayBlock {
 		c.write(1)
-	case !c.readerState.CompareAndSwap(readerBusy, readerMustFlush):
+		return
+	}
+	readerFlushes := c.readerState.CompareAndSwap(readerBusy, readerMustFlush)
+	if !readerFlushes {
 		c.writeAsync()
 	}
 }
@@ -283,7 +287,8 @@ func (c *conn) flush(isWriter, mayBlock bool) {
 // Read reads from the network. It first flushes the responses to the frames read so far, so that they share
 // one system call.
 func (c *conn) Read(b []byte) (int, error) {
-	if c.readerState.Swap(readerWaiting) == readerMustFlush {
+	previous := c.readerState.Swap(readerWaiting)
+	if previous == readerMustFlush {
 		c.writeAsync()
 	}
 	defer c.readerState.Store(readerBusy)

@@ -135,8 +135,11 @@ func (pr *peer) addRequest(req *Request) (c *conn, isWriter bool, err error) {
 	if req.canceled || (req.stream != nil && req.stream.closed.Load()) {
 		return nil, false, nil
 	}
-	if pr.conn == nil && !pr.pool.touch(pr) { // its connection would displace that of its successor
-		return nil, false, fmt.Errorf("%w: the stream to %s has expired", ErrUnreachable, pr.addr)
+	if pr.conn == nil {
+		isCurrent := pr.pool.touch(pr)
+		if !isCurrent { // its connection would displace that of its successor
+			return nil, false, fmt.Errorf("%w: the stream to %s has expired", ErrUnreachable, pr.addr)
+		}
 	}
 	pr.lastID++
 	req.id = pr.lastID
@@ -343,7 +346,8 @@ func (pr *peer) swapConn(nc net.Conn, remote Sender,
 
 // detach is called when c has been closed. The dialing side reconnects immediately, unless c was idle.
 func (pr *peer) detach(c *conn) {
-	if pr.removeConn(c) && !c.closedIdle() && pr.pool.cfg.OnDisconnect != nil {
+	wasCurrent := pr.removeConn(c)
+	if wasCurrent && !c.closedIdle() && pr.pool.cfg.OnDisconnect != nil {
 		pr.pool.cfg.OnDisconnect()
 	}
 }

@@ -375,7 +375,11 @@ func (p *Pool) dial(pr *peer) error {
 		return p.dial(pr)
 	case p.isDialer(addr):
 		c := pr.attach(nc, Sender{addr, remote, other.origin}, connSeq)
-		if c == nil || !p.startFor(pr, func() { p.read(c) }) {
+		started := false
+		if c != nil {
+			started = p.startFor(pr, func() { p.read(c) })
+		}
+		if !started {
 			_ = nc.Close()
 		}
 		return nil

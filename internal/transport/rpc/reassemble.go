@@ -69,7 +69,8 @@ func (c *conn) startLarge(r *bufio.Reader, h header) error {
 	a.remaining = size - prefixSize
 	req := c.newIncoming(h)
 	req.Body = b[4:]
-	if req.admitLarge(size) {
+	admitted := req.admitLarge(size)
+	if admitted {
 		req.Body = append(make([]byte, 0, size), req.Body...)
 		a.request = req
 		a.holdsMemory.Store(true)
@@ -83,8 +84,9 @@ func (c *conn) startLarge(r *bufio.Reader, h header) error {
 func (in *Incoming) admitLarge(size int64) bool {
 	pool := in.conn.peer.pool
 	policy := pool.registration(topic{in.Group, in.Kind}).large
+	reserved := in.reserve()
 	switch {
-	case !in.reserve():
+	case !reserved:
 		in.Reject(Busy, errBusy)
 	case size <= MaxBody: // any sender could have sent as much in one frame
 		return in.reserveBody(size)
@@ -113,7 +115,8 @@ func (in *Incoming) reserveBody(size int64) bool {
 	pool := in.conn.peer.pool
 	size -= 4 + prefixSize // reserved with the first frame
 	in.chargedBytes += size
-	if pool.memory.Add(size) > pool.cfg.MaxMemory {
+	used := pool.memory.Add(size)
+	if used > pool.cfg.MaxMemory {
 		in.Reject(Busy, errBusy)
 		return false
 	}

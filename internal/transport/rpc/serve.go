@@ -73,7 +73,8 @@ func (in *Incoming) Reject(code Code, err error) {
 
 func (in *Incoming) reply(h header, code Code, body []byte, mayBlock bool) {
 	in.Release()
-	if in.responded.Swap(true) || in.IsNotification {
+	hasResponded := in.responded.Swap(true)
+	if hasResponded || in.IsNotification {
 		return
 	}
 	if in.Content != nil { // write synchronously: the connection closes after the handler returns
@@ -86,7 +87,8 @@ func (in *Incoming) reply(h header, code Code, body []byte, mayBlock bool) {
 // Go runs f on a goroutine that [Pool.Close] waits for. If the pool is closed, it releases the request
 // instead.
 func (in *Incoming) Go(f func()) {
-	if !in.conn.peer.pool.start(f) {
+	started := in.conn.peer.pool.start(f)
+	if !started {
 		in.Release()
 	}
 }
@@ -107,7 +109,8 @@ func (in *Incoming) reserve() bool {
 // Release stops counting the request against the pool's limits on concurrent requests and memory, for example
 // because the handler accounts for it elsewhere. The handler may still respond.
 func (in *Incoming) Release() {
-	if !in.released.Swap(true) {
+	wasReleased := in.released.Swap(true)
+	if !wasReleased {
 		in.conn.inbound.Add(-1)
 		in.conn.peer.pool.memory.Add(-in.chargedBytes)
 	}
@@ -126,7 +129,8 @@ func (c *conn) newIncoming(h header) *Incoming {
 // handleRequest reads a request and dispatches it.
 func (c *conn) handleRequest(r *bufio.Reader, h header) error {
 	req := c.newIncoming(h)
-	if !req.reserve() {
+	reserved := req.reserve()
+	if !reserved {
 		_, err := r.Discard(h.size)
 		req.Reject(Busy, errBusy)
 		return err
@@ -152,8 +156,13 @@ func (c *conn) dispatch(req *Incoming, ordered bool) {
 		req.Reject(NoGroup, errNoGroup)
 	case ordered:
 		c.peer.enqueue(handle, req)
-	case !handle(req, false):
-		if !pool.start(func() { handle(req, true) }) {
+	default:
+		handled := handle(req, false)
+		if handled {
+			return
+		}
+		started := pool.start(func() { handle(req, true) })
+		if !started {
 			req.Release()
 		}
 	}
@@ -172,7 +181,12 @@ func (pr *peer) enqueue(handle Handler, req *Incoming) {
 		return
 	}
 	handled := handle(req, false)
-	if pr.releaseQueue(q, req, handled) && !pr.pool.start(func() { pr.drain(handle, q) }) {
+	mustDrain := pr.releaseQueue(q, req, handled)
+	if !mustDrain {
+		return
+	}
+	started := pr.pool.start(func() { pr.drain(handle, q) })
+	if !started {
 		req.Release()
 	}
 }

@@ -139,8 +139,9 @@ func (p *Pool) ServeTransfer(nc net.Conn, remote transport.Incarnation) {
 	req := &Incoming{Sender: c.remote, Group: f.group, Kind: f.kind, Body: body, Content: content, Size: size,
 		conn: c, chargedBytes: int64(f.size) + transferBufferSize}
 	handle := p.registration(topic{f.group, f.kind}).handle
+	reserved := req.reserve()
 	switch {
-	case !req.reserve():
+	case !reserved:
 		req.Reject(Busy, errBusy)
 	case handle == nil:
 		req.Reject(NoGroup, errNoGroup)
