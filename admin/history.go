@@ -91,7 +91,8 @@ func (h *handler) streamEvents(w http.ResponseWriter, r *request, after uint64) 
 			return nil // the client has disconnected
 		}
 		after = next
-		if !h.awaitEvent(r.Context(), changed) {
+		ok := h.awaitEvent(r.Context(), changed)
+		if !ok {
 			return nil
 		}
 	}

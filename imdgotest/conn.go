@@ -174,12 +174,15 @@ func (c *conn) sendAll() {
 		if err != nil {
 			break
 		}
-		if sleepUntil(c.ctx, next.due) != nil || c.network.topology.waitOpen(c.ctx, c.edge) != nil {
+		if err := sleepUntil(c.ctx, next.due); err != nil {
+			break
+		}
+		if err := c.network.topology.waitOpen(c.ctx, c.edge); err != nil {
 			break
 		}
 		if transmitted == 0 {
 			transmitted = c.out.dueBytes()
-			if c.awaitBandwidth(transmitted) != nil {
+			if err := c.awaitBandwidth(transmitted); err != nil {
 				break
 			}
 		}

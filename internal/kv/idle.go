@@ -161,21 +161,26 @@ func (all *renewals) add(r *renewer, s *Shard, key string,
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	q := all.queue(r, s)
-	switch {
-	case q == nil:
-	case q.inflight.contains(key) && !r.needsRenewal(q.inflight.expiry):
-	case q.pending.add(key, expiry, q.limit):
-	case e != nil:
+	if q == nil {
+		return nil, 0
+	}
+	if q.inflight.contains(key) && !r.needsRenewal(q.inflight.expiry) {
+		return nil, 0
+	}
+	added := q.pending.add(key, expiry, q.limit)
+	if added {
+		return nil, 0
+	}
+	if e != nil {
 		e.MarkForRenewal()
 		q.hasMarkedEntries = true
-	default:
-		timeout = renewalStallTimeout - time.Since(q.lastProgress)
-		if timeout <= 0 {
-			break
-		}
-		return q.drained.Next(), timeout
+		return nil, 0
 	}
-	return nil, 0
+	timeout = renewalStallTimeout - time.Since(q.lastProgress)
+	if timeout <= 0 {
+		return nil, 0
+	}
+	return q.drained.Next(), timeout
 }
 
 // queue returns the queue of s, and starts it if necessary. It returns nil if the cache is closing.
@@ -186,7 +191,8 @@ func (all *renewals) queue(r *renewer, s *Shard) *renewalQueue {
 		return q
 	}
 	q := &renewalQueue{renewer: r, shard: s, limit: maxRenewalBytes / max(s.at.Total, 1), lastProgress: time.Now()}
-	if !s.Store.Go(func() { all.run(id, q) }) {
+	started := s.Store.Go(func() { all.run(id, q) })
+	if !started {
 		return nil
 	}
 	if all.queues == nil {
@@ -233,7 +239,8 @@ func (all *renewals) sendMarked(q *renewalQueue) {
 	q.shard.Table.Walk(func(e *store.Entry, v *store.Value) bool {
 		// Skip expired entries. Otherwise, after an outage, this node would renew entries that it read long
 		// ago.
-		if !e.TakeRenewalMark() || !r.needsRenewal(v.Expiry()) || unexpired(r.store.node, e, v) == nil {
+		marked := e.TakeRenewalMark()
+		if !marked || !r.needsRenewal(v.Expiry()) || unexpired(r.store.node, e, v) == nil {
 			return true
 		}
 		for !batch.add(e.Key(), r.renewedExpiry(), q.limit) {

@@ -233,7 +233,8 @@ func (m *Map) walk(w Walk, decode func(group.Entry) bool, body func() bool) (err
 		}
 	}()
 	return m.Wrap(w.op, w.run(func(e group.Entry) bool {
-		if !decode(e) {
+		decoded := decode(e)
+		if !decoded {
 			return true
 		}
 		inBody = true

@@ -128,7 +128,8 @@ func (s *Shard) submit(ctx context.Context, size int, encode forward.Encode) (co
 // prepareAndSubmit prepares the options and submits the operation. It retries if the options are lost
 // between the two steps.
 func (s *Shard) prepareAndSubmit(ctx context.Context, size int, encode forward.Encode) (command.Result, error) {
-	if s.preparer.TryPrepare() {
+	prepared := s.preparer.TryPrepare()
+	if prepared {
 		if r, err := s.submit(ctx, size, encode); err != errNotDeclared {
 			return r, err
 		}

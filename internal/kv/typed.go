@@ -451,7 +451,8 @@ func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 				if err != nil {
 					continue // K cannot hold the key
 				}
-				if !t.m.Checker.isVisible(&c) {
+				visible := t.m.Checker.isVisible(&c)
+				if !visible {
 					continue
 				}
 				v, err := t.decodeShared(t.table, c.Entry, c.Value)

@@ -90,8 +90,11 @@ func (all *updates) do(ctx context.Context, key updateKey, u *update) (err error
 	u.deadline = deadline
 	u.done = make(chan struct{})
 	q, first := all.add(key, u)
-	if first && q.tryDirectly(ctx, u) {
-		return u.err
+	if first {
+		done := q.tryDirectly(ctx, u)
+		if done {
+			return u.err
+		}
 	}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
@@ -172,8 +175,12 @@ func (q *updateQueue) handOff() {
 			u.finish(errs.Wrap(opUpdate, q.shard.Target.Name, fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, closed)))
 		}
 	}
-	if len(q.unfinished()) > 0 && s.Err() == nil && s.Go(q.serve) {
-		return
+	unfinished := q.unfinished()
+	if len(unfinished) > 0 && s.Err() == nil {
+		started := s.Go(q.serve)
+		if started {
+			return
+		}
 	}
 	for _, u := range q.waiting {
 		u.finish(errs.Wrap(opUpdate, q.shard.Target.Name, closed))
@@ -239,7 +246,8 @@ func (q *updateQueue) attempt(ctx context.Context, batch []*update, guarantee no
 	var writers []*update
 	for _, u := range batch {
 		existed := next.found
-		if q.run(u, &next) {
+		changed := q.run(u, &next)
+		if changed {
 			writers = append(writers, u)
 			if !existed { // the change creates the entry, which an earlier one may have removed
 				ttl = u.ttl
@@ -278,7 +286,8 @@ func (q *updateQueue) attempt(ctx context.Context, batch []*update, guarantee no
 // run applies the change function of u to *next, unless the caller of u has given up. It reports whether it
 // replaced *next.
 func (q *updateQueue) run(u *update, next *content) bool {
-	if !q.transition(u, updateWaiting, updateRunning) {
+	claimed := q.transition(u, updateWaiting, updateRunning)
+	if !claimed {
 		return false
 	}
 	changed, ok := u.call(q.shard, *next)

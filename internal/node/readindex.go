@@ -124,7 +124,11 @@ func (r *Reads) awaitReadIndex(ctx context.Context) *readIndexRequest {
 	case <-r.stopped:
 		return nil
 	}
-	if req.member == nil || req.err != nil || !req.member.Metadata().AwaitApplied(ctx, req.readIndex.Index) {
+	if req.member == nil || req.err != nil {
+		return nil
+	}
+	applied := req.member.Metadata().AwaitApplied(ctx, req.readIndex.Index)
+	if !applied {
 		return nil
 	}
 	r.metadata.State.Visibility.FinishReplay()

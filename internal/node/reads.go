@@ -69,7 +69,8 @@ func (r *Reads) Await(ctx context.Context, g Guarantee) (readTime int64, err err
 	defer cancel()
 	ctx, stop := r.metadata.Writes.UntilQuorumLost(ctx)
 	defer stop()
-	if err = r.catchUp(ctx); err != nil && !errors.Is(err, errs.ErrClosed) {
+	err = r.catchUp(ctx)
+	if err != nil && !errors.Is(err, errs.ErrClosed) {
 		err = fmt.Errorf("%w: could not reach a quorum: %w", errs.ErrStale, err)
 	}
 	return 0, err

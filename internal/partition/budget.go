@@ -153,7 +153,8 @@ type evictionTracker struct {
 // cache entries recently, and has not shrunk much since.
 func (e *evictionTracker) observe(a fsm.Account) bool {
 	previous := e.used.Swap(a.Used)
-	if e.count.Swap(a.Evictions) < a.Evictions {
+	evictions := e.count.Swap(a.Evictions)
+	if evictions < a.Evictions {
 		e.lastEviction.Store(time.Now().UnixNano())
 		e.usedWhenFull.Store(max(previous, a.Used)) // the replica may have been cleared since
 	}

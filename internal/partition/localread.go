@@ -121,10 +121,14 @@ func (p *Partition) confirmLeadership(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	at, err := r.ReadIndex(ctx)
-	if err == nil && (!r.AwaitApplied(ctx, at.Index) || !p.owner.InContact()) {
-		err = errNotLeader
+	if err != nil {
+		return at.Time, err
 	}
-	return at.Time, err
+	applied := r.AwaitApplied(ctx, at.Index)
+	if !applied || !p.owner.InContact() {
+		return at.Time, errNotLeader
+	}
+	return at.Time, nil
 }
 
 // page serves a scan request. It replaces each large value with an entry that holds only the key.

@@ -111,7 +111,11 @@ func (p *Partitions) Run(ctx context.Context, member *membership.Member) {
 	var stopping panics.Group
 	for _, q := range p.All() {
 		stopping.Go(func() {
-			if !retaining || !q.retain() {
+			retained := false
+			if retaining {
+				retained = q.retain()
+			}
+			if !retained {
 				q.discard()
 			}
 		})
@@ -316,7 +320,8 @@ func (p *Partitions) ensurePartitions(count int) []*Partition {
 		}
 	}
 	p.byCount[count] = all
-	if p.all.Swap(&all) == nil {
+	replaced := p.all.Swap(&all)
+	if replaced == nil {
 		close(p.ready)
 	}
 	return all

@@ -43,7 +43,8 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 			continue // wait for the live voter: without it, one more failure could lose the partition
 		}
 		if successor, ok := r.Next(c.nextVoters(cv.wantNodes[i], r), reports.logs[i]); ok {
-			if !c.departures.admitEpoch(successor.Voters, r.Voters) {
+			admitted := c.departures.admitEpoch(successor.Voters, r.Voters)
+			if !admitted {
 				continue
 			}
 			r.Row = successor

@@ -46,7 +46,11 @@ func (c *coordinator) plan(ctx context.Context, t *placementTable, cv *clusterVi
 		}
 	}
 	for i := range t.Rows {
-		if !t.Rows[i].isPreviousCluster(c.member) && c.needsNewEpoch(ctx, cv, i, &t.Rows[i]) {
+		if t.Rows[i].isPreviousCluster(c.member) {
+			continue
+		}
+		needed := c.needsNewEpoch(ctx, cv, i, &t.Rows[i])
+		if needed {
 			cv.needNewEpoch = append(cv.needNewEpoch, i)
 		}
 	}

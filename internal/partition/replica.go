@@ -76,8 +76,11 @@ func (p *Partition) applyRow(ctx context.Context, m *membership.Member, next *ro
 	if needsReplica && p.sealedEpoch.Load() != next.Epoch {
 		r, err = p.epochs.Start(p.identity(m, next.Epoch), m.Pool(), p.epochConfig(next, action == startEmpty))
 	}
-	if err != nil && !p.dropReplica(next, fmt.Errorf("starting epoch %d: %w", next.Epoch, err)) {
-		return
+	if err != nil {
+		dropped := p.dropReplica(next, fmt.Errorf("starting epoch %d: %w", next.Epoch, err))
+		if !dropped {
+			return
+		}
 	}
 	if r != nil {
 		m.RunPartition(r, next.Voters[0] == p.owner.self(m))

@@ -43,8 +43,11 @@ func (m *Memory) Fit(held [][]ProcessID, members []Member, factor int) [][]Proce
 			nodes := slices.Concat(want[p], staying)
 			f.extend(p, count, nodes, func(n ProcessID) bool { return f.fitsWithoutEviction(p, n) })
 			f.extend(p, count, nodes, func(n ProcessID) bool { return f.freePinned(n) >= m.guaranteed[p] })
-			if len(f.replicas[p]) == 0 && !f.settled[p] && !f.placeLastReplica(p, staying) {
-				f.extend(p, 1, held[p], func(ProcessID) bool { return true })
+			if len(f.replicas[p]) == 0 && !f.settled[p] {
+				placed := f.placeLastReplica(p, staying)
+				if !placed {
+					f.extend(p, 1, held[p], func(ProcessID) bool { return true })
+				}
 			}
 		}
 	}

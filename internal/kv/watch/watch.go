@@ -129,7 +129,8 @@ func (r *Registry) start(m watchedMap) *dispatcher {
 	var ctx context.Context
 	ctx, d.stop = context.WithCancel(r.Closing)
 	d.stopped = make(chan struct{})
-	if !r.Start(func() { d.run(ctx) }) {
+	started := r.Start(func() { d.run(ctx) })
+	if !started {
 		close(d.stopped)
 	}
 	return d
@@ -139,7 +140,8 @@ func (r *Registry) start(m watchedMap) *dispatcher {
 func (w *Watcher) Close() {
 	d := w.dispatcher
 	defer panics.Catch(d.Fail)
-	if d.remove(w) {
+	last := d.remove(w)
+	if last {
 		d.stop()
 		<-d.stopped
 		d.log.Close()
@@ -173,7 +175,8 @@ func (w *Watcher) Next() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	w.waiting = !w.closed
-	if d.schedule(w) {
+	ready := d.schedule(w)
+	if ready {
 		wait.Notify(d.log.Changed)
 	}
 }
@@ -224,7 +227,8 @@ func (d *dispatcher) run(ctx context.Context) {
 			start = time.Now()
 			continue
 		}
-		if !t.watcher.deliver(t.changes) {
+		delivered := t.watcher.deliver(t.changes)
+		if !delivered {
 			t.watcher.Next()
 		}
 		if worked := time.Since(start); t.ready > throttleWatchers && worked > maxWork {
@@ -249,7 +253,8 @@ func (d *dispatcher) nextDelivery(retry bool) delivery {
 	defer d.mu.Unlock()
 	d.checkExtensions()
 	latest := d.log.Latest()
-	if d.route(latest) || retry {
+	changed := d.route(latest)
+	if changed || retry {
 		d.awaitingReadable = false
 		for w := range d.idle {
 			d.schedule(w)

@@ -62,8 +62,11 @@ func (h *History) Add(at time.Time, values []Value) {
 	}
 	for _, v := range values {
 		s := h.series[v.Name]
-		if s == nil && len(h.series) == MaxSeries && !h.evict(second) {
-			continue
+		if s == nil && len(h.series) == MaxSeries {
+			evicted := h.evict(second)
+			if !evicted {
+				continue
+			}
 		}
 		if s == nil {
 			s = &series{first: second, last: second - 1}
