@@ -442,28 +442,7 @@ func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 	return func(yield func([]C, error) bool) {
 		var batch []C
 		decode := func(changes []fsm.Change) int {
-			batch = nil
-			if len(changes) > 0 {
-				batch = make([]C, 0, len(changes))
-			}
-			for _, c := range changes {
-				key, err := t.keys.Decode(c.Entry.Key())
-				if err != nil {
-					continue // K cannot hold the key
-				}
-				visible := t.m.Checker.isVisible(&c)
-				if !visible {
-					continue
-				}
-				v, err := t.decodeShared(t.table, c.Entry, c.Value)
-				if err != nil {
-					t.m.Checker.WarnUnreadable(err)
-					if c.Kind == fsm.Stored {
-						c.Kind = fsm.Deleted // Get misses the entry
-					}
-				}
-				batch = append(batch, newChange(c.Kind, key, v, c.Value.Version()))
-			}
+			batch = decodeChanges(t, changes, newChange)
 			return len(batch)
 		}
 		body := func() bool {
@@ -476,4 +455,32 @@ func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 			yield(nil, err)
 		}
 	}
+}
+
+// decodeChanges converts the changes that a watcher of t should see.
+func decodeChanges[K value.Key, V, C any](t *Typed[K, V], changes []fsm.Change,
+	newChange func(kind fsm.ChangeKind, key K, v V, version uint64) C) []C {
+	var batch []C
+	if len(changes) > 0 {
+		batch = make([]C, 0, len(changes))
+	}
+	for _, c := range changes {
+		key, err := t.keys.Decode(c.Entry.Key())
+		if err != nil {
+			continue // K cannot hold the key
+		}
+		visible := t.m.Checker.isVisible(&c)
+		if !visible {
+			continue
+		}
+		v, err := t.decodeShared(t.table, c.Entry, c.Value)
+		if err != nil {
+			t.m.Checker.WarnUnreadable(err)
+			if c.Kind == fsm.Stored {
+				c.Kind = fsm.Deleted // Get misses the entry
+			}
+		}
+		batch = append(batch, newChange(c.Kind, key, v, c.Value.Version()))
+	}
+	return batch
 }

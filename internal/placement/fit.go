@@ -78,16 +78,10 @@ func (f *fitting) freePinned(node ProcessID) int64 {
 // placeLastReplica finds a node for a partition's last replica, and drops that node's redundant replicas as needed.
 // It returns false if that does not free enough memory.
 func (f *fitting) placeLastReplica(last int, staying []ProcessID) bool {
-	available := func(node ProcessID) int64 {
-		return Reserve(f.pinned.capacity[node]) + f.pinned.free(f.replicas, node, func(p int) int64 {
-			if len(f.replicas[p]) > 1 {
-				return 0
-			}
-			return f.guaranteed[p]
-		})
-	}
-	node := slices.MaxFunc(staying, func(a, b ProcessID) int { return cmp.Compare(available(a), available(b)) })
-	if available(node) < f.guaranteed[last] {
+	node := slices.MaxFunc(staying, func(a, b ProcessID) int {
+		return cmp.Compare(f.availableForLast(a), f.availableForLast(b))
+	})
+	if f.availableForLast(node) < f.guaranteed[last] {
 		return false
 	}
 	f.replicas[last] = []ProcessID{node}
@@ -133,4 +127,18 @@ func (m *Memory) CanReceive(replicas [][]ProcessID, partition int, node ProcessI
 	spare := m.free(replicas, node, func(p int) int64 { return m.guaranteed[p] }) - m.guaranteed[partition]
 	return known && free >= max(min(spare, 0), -Reserve(capacity)) &&
 		(m.pinned == m || m.pinned.CanReceive(replicas, partition, node))
+}
+
+// availableForLast returns the memory that node has for a partition's last replica, if it drops its redundant replicas
+// and uses its reserve.
+func (f *fitting) availableForLast(node ProcessID) int64 {
+	return Reserve(f.pinned.capacity[node]) + f.pinned.free(f.replicas, node, f.irreplaceableBytes)
+}
+
+// irreplaceableBytes returns the memory that is guaranteed to partition p, or 0 if p has a replica to spare.
+func (f *fitting) irreplaceableBytes(p int) int64 {
+	if len(f.replicas[p]) > 1 {
+		return 0
+	}
+	return f.guaranteed[p]
 }

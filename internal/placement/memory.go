@@ -177,9 +177,8 @@ func (m *Memory) Limits(replicas [][]ProcessID) []int64 {
 		needsUpdate = needsUpdate || (u.IsFull() && fair[p] >= m.Next(p, u.Limit))
 	}
 	if needsUpdate {
-		isOverfull := func(n ProcessID) bool {
-			return m.free(replicas, n, func(p int) int64 { return reserved[p] }) < 0
-		}
+		reservedFor := func(p int) int64 { return reserved[p] }
+		isOverfull := func(n ProcessID) bool { return m.free(replicas, n, reservedFor) < 0 }
 		for p, allowed := range m.raise(replicas, reserved, func(p int) int64 { return fair[p] }) {
 			if slices.ContainsFunc(m.nodes(replicas, p), isOverfull) {
 				allowed = max(limits[p], 1)

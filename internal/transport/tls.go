@@ -52,14 +52,7 @@ func NewTLS(c *tls.Config) (*TLS, error) {
 	t.client.ClientSessionCache = nil
 	t.skipNameCheck = !t.client.RootCAs.Equal(t.server.ClientCAs)
 	if c.GetClientCertificate == nil {
-		// By default, crypto/tls sends no certificate if the server does not know its CA, and the server
-		// would log a missing certificate instead of an unknown CA.
-		t.client.GetClientCertificate = func(req *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			i := slices.IndexFunc(t.client.Certificates, func(c tls.Certificate) bool {
-				return req.SupportsCertificate(&c) == nil
-			})
-			return &t.client.Certificates[max(i, 0)], nil
-		}
+		t.client.GetClientCertificate = t.clientCertificate
 	}
 	if choose := c.GetConfigForClient; choose != nil {
 		t.server.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -71,6 +64,15 @@ func NewTLS(c *tls.Config) (*TLS, error) {
 		}
 	}
 	return t, nil
+}
+
+// clientCertificate returns the first certificate that the server supports, or else the first of all. By default,
+// crypto/tls would then send none, and the server would log a missing certificate instead of an unknown CA.
+func (t *TLS) clientCertificate(req *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	i := slices.IndexFunc(t.client.Certificates, func(c tls.Certificate) bool {
+		return req.SupportsCertificate(&c) == nil
+	})
+	return &t.client.Certificates[max(i, 0)], nil
 }
 
 // forServer returns a copy of c that requires a valid client certificate. If c sets no CAs, the copy uses

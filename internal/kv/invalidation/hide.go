@@ -49,9 +49,12 @@ func (q *Queue) Tags() *Set { return &q.tags }
 // A reader must call Hides before it looks the key up. In the opposite order, it could find the stale entry, the
 // removal could then be applied and leave the queue, and the reader would return the stale entry.
 func (q *Queue) Hides(g Group, s *Set, key string) bool {
-	return s.mayContainKey(key) && q.anyPart(g, func(_ *batch, p *part) bool {
-		return slices.ContainsFunc(p.lists, func(l *keyList) bool { return l.m.Set == s && l.contains(key) })
-	})
+	return s.mayContainKey(key) && q.anyPart(g, func(_ *batch, p *part) bool { return p.containsKey(s, key) })
+}
+
+// containsKey reports whether p removes a key of the set's map.
+func (p *part) containsKey(s *Set, key string) bool {
+	return slices.ContainsFunc(p.lists, func(l *keyList) bool { return l.m.Set == s && l.contains(key) })
 }
 
 // HidesTags reports whether an invalidation of any of an entry's tags is pending in a group.

@@ -171,10 +171,13 @@ func containsTag(sorted []uint64, tag uint64) bool {
 func containsAnyTag(sorted []uint64, tags command.Tags) bool {
 	n := tags.Len()
 	if len(sorted) < n {
-		return slices.ContainsFunc(sorted, func(tag uint64) bool {
+		for _, tag := range sorted {
 			i := sort.Search(n, func(i int) bool { return tags.Hash(i) >= tag })
-			return i < n && tags.Hash(i) == tag
-		})
+			if i < n && tags.Hash(i) == tag {
+				return true
+			}
+		}
+		return false
 	}
 	for i := range n {
 		if containsTag(sorted, tags.Hash(i)) {

@@ -127,9 +127,10 @@ func (l *Leadership) Transfer(ctx context.Context, voters ...transport.NodeID) e
 		}
 		return ErrTransferAttempted
 	}
+	isCaughtUp := func(id transport.NodeID) bool { return r.MatchIndex(id) >= last }
 	var i int
 	err := l.awaitStep(ctx, term, transferStepTimeout, func() bool {
-		i = slices.IndexFunc(voters, func(id transport.NodeID) bool { return r.MatchIndex(id) >= last })
+		i = slices.IndexFunc(voters, isCaughtUp)
 		return i >= 0
 	})
 	if errors.Is(err, errStepTimeout) {
@@ -251,6 +252,20 @@ type leaderSample struct {
 	hasPendingWrites    bool   // requests are queued or in flight
 }
 
+// isStalledSince reports whether the leader has work, but has made no progress since the previous check.
+func (s leaderSample) isStalledSince(previous leaderSample) bool {
+	if s.committed != previous.committed || s.applied != previous.applied {
+		return false
+	}
+	if s.invalidations != previous.invalidations {
+		return false // it is applying one long entry
+	}
+	if s.last > s.committed { // it is waiting for the voters
+		return s.replicationProgress == previous.replicationProgress
+	}
+	return s.hasPendingWrites || s.appendRequests != previous.appendRequests
+}
+
 // stallDetector decides whether a leader is busy but makes no progress.
 type stallDetector struct {
 	previous       leaderSample
@@ -271,17 +286,11 @@ func (d *stallDetector) reset(s leaderSample) {
 // slow but shows no progress would be interrupted in every term, and never finish.
 func (d *stallDetector) observe(s leaderSample) bool {
 	previous := d.previous
-	uncommitted := s.last > s.committed
 	d.previous = s
 	if s.committed != d.lastStallIndex {
 		d.maxChecks = minStallChecks
 	}
-	idle := !uncommitted && !s.hasPendingWrites && s.appendRequests == previous.appendRequests
-	advanced := s.committed != previous.committed || s.applied != previous.applied
-	invalidating := s.invalidations != previous.invalidations
-	replicating := uncommitted && s.replicationProgress != previous.replicationProgress
-	progresses := advanced || invalidating || replicating
-	if idle || progresses {
+	if !s.isStalledSince(previous) {
 		d.stalledChecks = 0
 		return false
 	}
