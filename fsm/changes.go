@@ -118,19 +118,19 @@ func (logs *ChangeLogs) borrowed() int64 {
 
 // Close stops recording and releases the log's memory.
 func (l *ChangeLog) Close() {
-	logs := l.table.changeLogs
+	logs := l.table.machine.ChangeLogs
 	logs.mu.Lock()
 	defer logs.mu.Unlock()
 	l.drop(len(l.changes.List))
 	isThis := func(other *ChangeLog) bool { return other == l }
 	logs.all = slices.DeleteFunc(logs.all, isThis)
 	l.table.logs = slices.DeleteFunc(l.table.logs, isThis)
-	l.table.balancer.rebalance()
+	l.table.machine.Balancer.rebalance()
 }
 
 // Trim returns borrowed memory, by dropping changes whose numbers are less than end.
 func (l *ChangeLog) Trim(end uint64) {
-	logs := l.table.changeLogs
+	logs := l.table.machine.ChangeLogs
 	logs.mu.Lock()
 	defer logs.mu.Unlock()
 	n := 0
@@ -139,7 +139,7 @@ func (l *ChangeLog) Trim(end uint64) {
 	}
 	l.drop(n)
 	l.publish()
-	l.table.balancer.rebalance()
+	l.table.machine.Balancer.rebalance()
 }
 
 // Latest returns the changes that are still in memory. All of them are already visible to reads.
@@ -221,16 +221,16 @@ func (l *ChangeLog) markModified() {
 	if !l.modified {
 		l.modified = true
 		l.olderChanges = len(l.changes.List)
-		logs := l.table.changeLogs
+		logs := l.table.machine.ChangeLogs
 		logs.modified = append(logs.modified, l)
 	}
 }
 
 func (l *ChangeLog) addBytes(kind ChangeKind, bytes int64) {
 	l.bytes += bytes
-	l.table.changeLogs.bytes += bytes
+	l.table.machine.ChangeLogs.bytes += bytes
 	if kind == Expired {
-		l.table.changeLogs.expiredBytes += bytes
+		l.table.machine.ChangeLogs.expiredBytes += bytes
 	}
 }
 
@@ -245,7 +245,7 @@ func (l *ChangeLog) drop(n int) {
 }
 
 func (l *ChangeLog) publish() {
-	logs := l.table.changeLogs
+	logs := l.table.machine.ChangeLogs
 	latest := l.changes
 	latest.Borrowing = len(latest.List) > 0 && logs.borrowed() > 0
 	latest.limit = logs.limit
@@ -292,7 +292,7 @@ func (logs *ChangeLogs) shrink() bool {
 // resyncIfTooLarge makes the watchers reread the map if the change log has grown too large to publish. That bounds
 // its memory within one log entry.
 func (l *ChangeLog) resyncIfTooLarge() {
-	if l.bytes/2 > l.table.changeLogs.maxBytes {
+	if l.bytes/2 > l.table.machine.ChangeLogs.maxBytes {
 		l.resync()
 	}
 }

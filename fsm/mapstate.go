@@ -195,7 +195,7 @@ func (s *mapState) evict(key []byte, version uint64, overwritten []*store.Entry)
 func (s *mapState) discard(e *store.Entry, kind ChangeKind) {
 	s.record(kind, e, e.Value(), nil)
 	s.retentions.retainRemoved(e)
-	s.table.history.recordRemoval(s.nameHash, e.Hash(), e.Value().Version())
+	s.table.machine.History.recordRemoval(s.nameHash, e.Hash(), e.Value().Version())
 	s.state.removedWeight += removalWeight(e)
 	startedRebuild := s.entries.Remove(e)
 	if startedRebuild {

@@ -6,26 +6,19 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/membership/lifecycle"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
-	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // A Monitor describes the state of a node, for statistics, metrics and problems.
 type Monitor struct {
-	groups
-	member        *currentMember
-	port          *transport.Port
-	leaderChanges *leaderCounter
-	metrics       *metrics.Node
-	log           hclog.Logger
-	losses        lossRecord
+	node   *Node
+	losses lossRecord
 }
 
 // Stats describes the current state of a node.
@@ -51,15 +44,15 @@ func (s Stats) IsCandidate() bool { return s.State == raft.Candidate }
 // collects them.
 func (m *Monitor) Stats() Stats {
 	for {
-		before := m.metadata.RaftStatus()
-		usage := m.metadata.Usage()
-		if m.metadata.RaftStatus() == before {
+		before := m.node.metadata.RaftStatus()
+		usage := m.node.metadata.Usage()
+		if m.node.metadata.RaftStatus() == before {
 			s := Stats{RaftStatus: before, Usage: usage}
-			if m.partitions.All() != nil {
+			if m.node.partitions.All() != nil {
 				m.addPartitions(&s)
 			}
-			s.TLSRejections, _ = m.port.TLSRejections()
-			if member := m.member.Load(); member != nil {
+			s.TLSRejections, _ = m.node.port.TLSRejections()
+			if member := m.node.member.Load(); member != nil {
 				s.LostQuorum = member.LostQuorum()
 			}
 			return s
@@ -69,9 +62,9 @@ func (m *Monitor) Stats() Stats {
 
 // addPartitions adds the statistics of the local partition replicas to s.
 func (m *Monitor) addPartitions(s *Stats) {
-	s.Budget = m.metadata.Budget().Total // the partitions can use all memory that the replicated maps do not
-	var reserve int64                    // shared by all partitions
-	for _, p := range m.partitions.All() {
+	s.Budget = m.node.metadata.Budget().Total // the partitions can use all memory that the replicated maps do not
+	var reserve int64                         // shared by all partitions
+	for _, p := range m.node.partitions.All() {
 		usage := p.Usage()
 		reserve = max(reserve, usage.Reserve)
 		s.Entries += usage.Entries
@@ -107,27 +100,27 @@ type Gauges struct {
 // Gauges returns the current values of the node's gauges.
 func (m *Monitor) Gauges() Gauges {
 	g := Gauges{
-		LogLimit:      m.metadata.Budget().LogLimit,
-		LeaderChanges: m.leaderChanges.total(),
-		Connections:   m.port.ConnStats(),
-		Certificate:   m.port.CertificateExpiry(),
+		LogLimit:      m.node.metadata.Budget().LogLimit,
+		LeaderChanges: m.node.leaderChanges.total(),
+		Connections:   m.node.port.ConnStats(),
+		Certificate:   m.node.port.CertificateExpiry(),
 		LostEntries:   m.Loss().Total,
 		Abandoned:     m.losses.abandoned.Load(),
 		Recovered:     m.losses.recovered.Load(),
 	}
-	if r := m.metadata.Replica(); r != nil {
+	if r := m.node.metadata.Replica(); r != nil {
 		g.Committed = r.Progress().Committed
 		if !r.IsLeader() {
 			g.SinceLeaderContact = r.SinceContact()
 		}
 	}
-	for _, local := range m.local() {
+	for _, local := range m.node.groups().local() {
 		if r := local.Replica(); r != nil {
 			g.Queued += r.Proposer.Queued()
 		}
 	}
-	g.Waiting = m.metadata.Writes.Waiting()
-	for _, p := range m.partitions.All() {
+	g.Waiting = m.node.metadata.Writes.Waiting()
+	for _, p := range m.node.partitions.All() {
 		g.Waiting += p.Writes.Waiting()
 	}
 	return g
@@ -138,7 +131,7 @@ func (m *Monitor) Gauges() Gauges {
 // memory has shrunk since the entries were written.
 func (m *Monitor) PinnedExcess() int64 {
 	groups := m.Groups()
-	excess := m.metadata.Budget().Log - m.metadata.Budget().Total
+	excess := m.node.metadata.Budget().Log - m.node.metadata.Budget().Total
 	if len(groups) > 1 {
 		excess += groups[1].Budget().Log // all partitions share one log budget
 	}
@@ -149,11 +142,11 @@ func (m *Monitor) PinnedExcess() int64 {
 }
 
 // Groups returns the groups of which this node holds a replica, starting with the metadata group.
-func (m *Monitor) Groups() []*group.Group { return m.local() }
+func (m *Monitor) Groups() []*group.Group { return m.node.groups().local() }
 
 // Members returns the latest health reports of the cluster's members; see [health.Tracker.Table].
 func (m *Monitor) Members() *health.Table {
-	if member := m.member.Load(); member != nil {
+	if member := m.node.member.Load(); member != nil {
 		return member.Health.Table()
 	}
 	return new(health.Table)
@@ -161,7 +154,7 @@ func (m *Monitor) Members() *health.Table {
 
 // MembershipState returns the name of this node's membership state, or "" if it is active.
 func (m *Monitor) MembershipState() string {
-	if member := m.member.Load(); member != nil {
+	if member := m.node.member.Load(); member != nil {
 		return member.State()
 	}
 	return lifecycle.Stopped.String()
@@ -169,17 +162,17 @@ func (m *Monitor) MembershipState() string {
 
 // Conflicts returns the inconsistencies that this node has detected between itself and other nodes.
 func (m *Monitor) Conflicts() []membership.Conflict {
-	if member := m.member.Load(); member != nil {
+	if member := m.node.member.Load(); member != nil {
 		return member.Conflicts()
 	}
 	return nil
 }
 
 // DiskError returns the error of a recently failed write to the on-disk log, or nil.
-func (m *Monitor) DiskError() error { return m.metrics.Disk.Err() }
+func (m *Monitor) DiskError() error { return m.node.cfg.Metrics.Disk.Err() }
 
 // HandshakeFailures returns the reasons for failed handshakes with other nodes, by address.
-func (m *Monitor) HandshakeFailures() map[string]string { return m.port.HandshakeFailures() }
+func (m *Monitor) HandshakeFailures() map[string]string { return m.node.port.HandshakeFailures() }
 
 // Loss describes the last time that this node discarded its cache entries because the cluster had lost
 // data.
@@ -207,13 +200,13 @@ func (m *Monitor) recordLoss(reason error) {
 	}
 	// Even a cluster without entries loses its invalidations in a merge, unless it has never committed anything.
 	entries := m.Stats().Entries
-	if r := m.metadata.Replica(); entries > 0 || (r != nil && r.Progress().Committed > 0) {
+	if r := m.node.metadata.Replica(); entries > 0 || (r != nil && r.Progress().Committed > 0) {
 		m.losses.abandoned.Add(1)
 	}
 	if entries == 0 {
 		return
 	}
-	m.log.Error("discarding local cache entries, because the cluster lost writes",
+	m.node.cfg.Logger.Error("discarding local cache entries, because the cluster lost writes",
 		"event", "entries_lost", "entries", entries, "reason", reason)
 	m.losses.mu.Lock()
 	defer m.losses.mu.Unlock()
