@@ -13,7 +13,7 @@ import (
 // Two replicas do not get a third. With a third voter, only one log of three would remain if the two new
 // nodes closed, and that log could lack acknowledged writes.
 func TestSoleReplicaMovesInTwoSteps(t *testing.T) {
-	c := &coordinator{Partitions: &Partitions{storage: diskStorage{dir: "data"}}}
+	c := &coordinator{Partitions: &Partitions{storage: storage{dir: "data"}}}
 	for _, step := range []struct{ previous, want, next []processID }{
 		{[]processID{"a"}, []processID{"b"}, []processID{"b", "a"}},
 		{[]processID{"b", "a"}, []processID{"b"}, []processID{"b"}},

@@ -33,7 +33,7 @@ func TestGoldenMessages(t *testing.T) {
 
 // The "previous" file names the process whose replicas a recovery retained.
 func TestGoldenPreviousProcess(t *testing.T) {
-	s := diskStorage{dir: t.TempDir()}
+	s := storage{dir: t.TempDir()}
 	want := &processRef{placement.NewProcessID("a:1/0000000000000001", 1), 7,
 		[]transport.NodeID{"a:1/0000000000000001", "b:1/0000000000000002"}}
 	if err := s.savePrevious(want); err != nil {

@@ -86,7 +86,7 @@ type Partitions struct {
 
 // New returns a Partitions for one node. It is empty until the placement table exists.
 func New(cfg Config) *Partitions {
-	p := &Partitions{cfg: cfg, storage: newStorage(&cfg), table: newTableStore(cfg.Metadata),
+	p := &Partitions{cfg: cfg, storage: storage{dir: cfg.Dir, log: cfg.Log}, table: newTableStore(cfg.Metadata),
 		wakeup: make(chan struct{}, 1), replicaFailed: make(chan struct{}, 1), ready: make(chan struct{}),
 		budgetChanged: make(chan struct{}, 1), memoryRequests: make(chan struct{}, 1)}
 	p.memory.total = cfg.Metadata.Budget().Total
@@ -219,7 +219,15 @@ func (p *Partitions) InContact() bool {
 
 // self returns this process's ID in the placement table.
 func (p *Partitions) self(m *membership.Member) processID {
-	return placement.NewProcessID(m.Metadata().ID(), p.storage.process(m))
+	return placement.NewProcessID(m.Metadata().ID(), p.processNumber(m))
+}
+
+// processNumber returns the number that identifies this process in the placement table.
+func (p *Partitions) processNumber(m *membership.Member) transport.Incarnation {
+	if p.storage.isDurable() {
+		return m.Metadata().Incarnation // a restarted process takes over the replicas, and so needs the same number
+	}
+	return transport.Incarnation(p.cfg.Metadata.Origin)
 }
 
 // watchTable applies changes of the placement table to this node's replicas until ctx is done.
@@ -365,7 +373,7 @@ func (p *Partitions) ReplicaStats() health.ReplicaStats {
 	p.changeMemory(func(m *budgetInputs) { m.hasPartitions = true })
 	total := p.cfg.Metadata.Budget().Total
 	h := health.ReplicaStats{
-		Process: p.storage.process(m),
+		Process: p.processNumber(m),
 		Total:   total,
 		Budget:  p.partitionedBytes(total),
 		Leaving: m.IsOutOfService(),
