@@ -135,7 +135,7 @@ func (n *Node) prepareShutdown() error {
 	if err := n.withMember(depart)(n.tasks.ctx); err != nil {
 		n.cfg.Logger.Debug("failed to leave cluster before closing", "error", err)
 	}
-	return n.storage.lossError(transferErr)
+	return n.lossError(transferErr)
 }
 
 // depart leaves the cluster or, with a data directory, steps down. It gives up once the configuration has not
@@ -162,7 +162,10 @@ func (n *Node) depart(ctx context.Context, m *membership.Member) error {
 			}
 		}
 	})
-	return n.storage.depart(ctx, m)
+	if n.dir != nil {
+		return m.StepDown(ctx)
+	}
+	return m.Leave(ctx)
 }
 
 // runShutdownStep runs one shutdown step and recovers from a panic in it, so that the remaining steps still run.
@@ -227,6 +230,6 @@ func (n *Node) shutdown() (err error) {
 	}
 	n.runShutdownStep(func() { err = n.port.Close() })
 	n.runShutdownStep(n.metadata.Reset)
-	n.runShutdownStep(func() { err = errors.Join(err, n.storage.close(n.closing.leftCluster.Load())) })
+	n.runShutdownStep(func() { err = errors.Join(err, n.closeDir(n.closing.leftCluster.Load())) })
 	return err
 }
