@@ -98,16 +98,28 @@ func TestDataDirectoryOfCacheWithoutPort(t *testing.T) {
 	})
 }
 
+// Leave empties the directory, and loses no entry, even of a partition that has no other replica.
 func TestDataDirectoryServesAnotherAddressAfterLeave(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir))
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(dir),
+			imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1), imdgo.WithPartitionCount(8)))
 		ok(t, c.Leader().Cache.Set("k", "v"))
+		m, err := imdgo.OpenPartitionedMap[int, int](c.Node("n1").Cache, "partitioned")
+		ok(t, err)
+		const keys = 50
+		for key := range keys {
+			ok(t, m.Set(ctx, key, key))
+		}
 		ok(t, c.Node("n3").Cache.Leave(ctx))
 		n4 := c.Start("n4", imdgo.WithDataDir(filepath.Join(dir, "n3")))
 		ok(t, n4.Cache.WaitReady(ctx))
 		wantGet(t, "k", "v", n4)
+		for key := range keys {
+			_, err := m.GetEntry(ctx, key, imdgo.Linearizable)
+			ok(t, err)
+		}
 	})
 }
 

@@ -236,6 +236,7 @@ func TestNewWithUnusableDataDirectory(t *testing.T) {
 	used := filepath.Join(dir, "used")
 	c, err := imdgo.New(imdgo.WithDataDir(used), imdgo.WithBindAddr(bind))
 	ok(t, err)
+	ok(t, c.WaitReady(ctx)) // until then, the directory holds no data, and belongs to no address
 	if _, err := imdgo.New(imdgo.WithDataDir(used)); err == nil || !strings.Contains(err.Error(), used) ||
 		!strings.Contains(err.Error(), "another process") {
 		t.Errorf("a directory in use: %v", err)

@@ -79,3 +79,31 @@ func TestStaleNamesLeadBackToAnExtraProcess(t *testing.T) {
 		p.wait(maxLag)
 	})
 }
+
+// The data directory of x belongs to its IP address, and that of a to its host name. Both restart at new addresses.
+func TestProcessesWithDataDirectoriesChangeAddresses(t *testing.T) {
+	play(t, func(p *planner) {
+		s := &service{firstName: 'a', discovery: byName, addrsChange: true, durable: true}
+		seeds := p.addSeeds(s, 3)
+		a, x := seeds[0], s.addExtra()
+		for i, n := range s.nodes {
+			p.startAt(n, byte(1+i), seeds)
+		}
+		p.wait(settleTime)
+		p.kill(a, x)
+		p.startAt(a, 5, seeds)
+		p.startAt(x, 6, seeds)
+		p.wait(settleTime)
+	})
+}
+
+func TestDataDirectoriesAtStaticIPs(t *testing.T) {
+	play(t, func(p *planner) {
+		seeds := p.addSeeds(&service{firstName: 'a', discovery: byDNS, bootstrapQuorumOption: 2, durable: true}, 2)
+		p.startAt(seeds[0], 1, seeds)
+		p.startAt(seeds[1], 2, seeds)
+		p.wait(settleTime)
+		p.kill(seeds[0])
+		p.startAt(seeds[0], 1, seeds)
+	})
+}
