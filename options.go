@@ -176,20 +176,15 @@ func WithMaxValueSize(bytes int) Option {
 // necessary. Allow eight times the memory budget. On a full disk, a node rejects writes or stops, and loses
 // no acknowledged write.
 //
-// A directory belongs to the host name or IP address, and the port, under which its node joined the cluster. New
-// rejects it under any other, and leaves it unchanged. A host name may resolve to a new IP address. So the port must
-// not be 0, and a dns: or srv: seed needs [WithAdvertiseAddr]. A cache without a port can open its directory on any
-// machine.
+// A directory belongs to the address under which its node joined, so the port must not be 0, and a dns: or srv: seed
+// needs [WithAdvertiseAddr]. A host name may resolve to a new IP address, and a cache without a port has no address.
 //
 // Reads are unaffected. A write returns once a quorum has synced it to disk, and concurrent writes share a
 // sync. Close keeps the node in the cluster; [Cache.Leave] removes it and empties the directory.
 //
-// New verifies the whole directory, and its error names any file that is corrupt, missing, or belongs to
-// another node. Remove the directory, and the node rejoins and receives all entries from the cluster. A
-// running node stops if it detects corruption; docs/limits.md has the details.
-//
-// After a rollback, New rejects a directory whose protocol version it cannot read, and leaves it unchanged. Remove it
-// on one node at a time, and wait for [Cache.WaitReady] before the next.
+// New verifies the whole directory. If it is corrupt, belongs to another address, or needs a newer release, the error
+// says what to do. A node whose directory you remove rejoins, and receives all entries from the cluster. A running
+// node stops if it detects corruption; docs/limits.md has the details.
 //
 // Never restore a backup of the directory while other nodes are running. The cluster could lose acknowledged
 // writes, and imdgo cannot detect that.
