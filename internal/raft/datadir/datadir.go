@@ -140,7 +140,8 @@ func (d *Dir) load() error {
 	var splitBrainErr error
 	d.replaced, err = parseClusters(id.Replaced)
 	d.splitBrain, splitBrainErr = parseClusters(id.SplitBrain)
-	if err = errors.Join(err, splitBrainErr); err != nil {
+	err = errors.Join(err, splitBrainErr)
+	if err != nil {
 		return fmt.Errorf("%s: %w: %w", d.identityPath(), ErrCorrupt, err)
 	}
 	if d.cluster != 0 && id.ClusterName != "" && id.ClusterName != d.clusterName {
@@ -251,7 +252,8 @@ func (d *Dir) startIncarnation() error {
 	if !d.keepPartitions {
 		err = errors.Join(err, os.RemoveAll(d.PartitionsPath()))
 	}
-	if err = errors.Join(err, Sync(d.path)); err != nil {
+	err = errors.Join(err, Sync(d.path))
+	if err != nil {
 		return fmt.Errorf("emptying data directory: %w", err)
 	}
 	return nil

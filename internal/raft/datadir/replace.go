@@ -66,7 +66,8 @@ func (d *Dir) Replace(incarnation transport.Incarnation, cluster transport.Clust
 	d.replaced = replaced
 	d.splitBrain = nil
 	d.watched = nil
-	if err = d.storeIdentity(d.buildIdentity(cluster, true)); err == nil {
+	err = d.storeIdentity(d.buildIdentity(cluster, true))
+	if err == nil {
 		err = d.finishReplace()
 	}
 	if err != nil { // the new identity may already be on disk
