@@ -2,8 +2,9 @@
 // problems, events and metrics. The methods of [imdgo.Cluster] return them. All values are plain
 // data that belongs to the caller.
 //
-// The names of problems, events and metrics are stable across all 1.x releases, and the
+// The names of problems and metrics are stable across all 1.x releases, and the
 // [monitoring reference] documents each one. Match on names, not on texts, which may change.
+// Events are log records, and their names may change too.
 //
 // [imdgo.Cluster]: https://pkg.go.dev/github.com/inelpandzic/imdgo#Cluster
 // [monitoring reference]: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md
@@ -141,7 +142,7 @@ type Event struct {
 	Time time.Time
 	// Level is slog.LevelInfo, slog.LevelWarn or slog.LevelError.
 	Level slog.Level
-	// Name identifies the kind of event, for example "member_left".
+	// Name identifies the kind of event, for example "member_left". It may change between releases.
 	Name string
 	// Text is a human-readable description, truncated to about 500 bytes.
 	Text string

@@ -2,8 +2,6 @@ package lint
 
 import (
 	"context"
-	"go/ast"
-	"go/token"
 	"maps"
 	"os"
 	"path/filepath"
@@ -28,76 +26,47 @@ func readGuide(t *testing.T) string {
 	return string(text)
 }
 
-// stringLiteral returns the value of a string literal.
-func stringLiteral(e ast.Expr) string {
-	if l, ok := e.(*ast.BasicLit); ok && l.Kind == token.STRING {
-		s, _ := strconv.Unquote(l.Value)
-		return s
-	}
-	return ""
-}
-
-// TestEveryEventIsExplained checks that every log line at level Info or above has an event name, and that
-// the monitoring reference explains it.
-func TestEveryEventIsExplained(t *testing.T) {
-	testtier.Standard(t)
+// librarySource returns the code of the library, without its tests.
+func librarySource(t *testing.T) string {
+	t.Helper()
 	_, ours := listPackages(t)
-	guide, events := readGuide(t), 0
+	var code strings.Builder
 	for dir, p := range ours {
-		if !isLibrary(dir) {
-			continue
-		}
-		fset, files := parsePackage(t, p)
-		for _, f := range files {
-			ast.Inspect(f, func(n ast.Node) bool {
-				name, ok := eventOf(n)
-				if !ok {
-					return true
-				}
-				if events++; name == "" {
-					t.Errorf("%s: no event name: start its attributes with \"event\"", fset.Position(n.Pos()))
-				} else if !strings.Contains(guide, "`"+name+"`") {
-					t.Errorf("%s: docs/monitoring.md does not explain the event %s", fset.Position(n.Pos()), name)
-				}
-				return true
-			})
+		if isLibrary(dir) {
+			code.WriteString(readFiles(t, p, p.GoFiles))
 		}
 	}
-	if events < 50 {
-		t.Errorf("found only %d events", events)
+	return code.String()
+}
+
+// TestEveryLogRecordIsAnEvent checks the records at level Info or above. Only those whose first attribute is "event"
+// reach the console and the other members.
+func TestEveryLogRecordIsAnEvent(t *testing.T) {
+	const call = `\.(?:Info|Warn|Error)\(\s*"(?:[^"\\]|\\.)*"[,)]\s*("event")?`
+	records := regexp.MustCompile(call).FindAllStringSubmatch(librarySource(t), -1)
+	if len(records) < 50 {
+		t.Errorf("found only %d log records", len(records))
+	}
+	for _, r := range records {
+		if r[1] == "" {
+			t.Errorf(`%s: start its attributes with "event"`, r[0])
+		}
 	}
 }
 
-// eventOf returns the name of the event that a call logs.
-func eventOf(n ast.Node) (name string, ok bool) {
-	call, ok := n.(*ast.CallExpr)
-	if !ok {
-		return "", false
+// TestDocumentedEventsExist checks that the monitoring reference lists no event that was renamed or removed.
+func TestDocumentedEventsExist(t *testing.T) {
+	_, section, _ := strings.Cut(readGuide(t), "\n## Events\n")
+	names := submatches(regexp.MustCompile("`([a-z]+_[a-z_]+)`"), section)
+	if len(names) == 0 {
+		t.Fatal("docs/monitoring.md lists no events")
 	}
-	method, ok := call.Fun.(*ast.SelectorExpr)
-	if !ok {
-		return "", false
+	code := librarySource(t)
+	for _, name := range names {
+		if !strings.Contains(code, strconv.Quote(name)) {
+			t.Errorf("docs/monitoring.md lists the event %s, which does not exist", name)
+		}
 	}
-	switch method.Sel.Name {
-	case "Info", "Warn", "Error":
-		if len(call.Args) == 0 || stringLiteral(call.Args[0]) == "" {
-			return "", false // a logger that forwards lines, or not a logger
-		}
-		if len(call.Args) < 3 || stringLiteral(call.Args[1]) != "event" {
-			return "", true
-		}
-		if name = stringLiteral(call.Args[2]); name == "" {
-			return "", false // a variable
-		}
-		return name, true
-	case "warnf":
-		return stringLiteral(call.Args[0]), true
-	case "changed", "changedEntry":
-		return stringLiteral(call.Args[1]), stringLiteral(call.Args[1]) != ""
-	case "AddEvent":
-		return stringLiteral(call.Args[1]), stringLiteral(call.Args[1]) != ""
-	}
-	return "", false
 }
 
 // problemPattern finds the names of problems. Package membership reports conflicts with newConflict, and
@@ -139,11 +108,11 @@ func TestConsoleUsesKnownNames(t *testing.T) {
 		}
 		return found
 	}
-	guide := readGuide(t)
+	code := librarySource(t)
 	marks := find(`const MARKS = (.*)`, scripts["plots.js"])[0]
 	for _, name := range slices.Concat(find(`(?m)^  ([a-z_]+): `, scripts["phrases.js"]), find(`'(\w+)'`, marks),
 		find(`\bp\.name === '(\w+)'`, strings.Join(slices.Collect(maps.Values(scripts)), "\n"))) {
-		if _, isProblem := catalog.Kinds[name]; !isProblem && !strings.Contains(guide, "`"+name+"`") {
+		if !strings.Contains(code, strconv.Quote(name)) {
 			t.Errorf("the console matches on %s, which is neither an event nor a problem", name)
 		}
 	}
