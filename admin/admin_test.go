@@ -193,7 +193,8 @@ func TestInvalidRequestsAreQuoted(t *testing.T) {
 		`[`:              "not valid",
 		`{"ttl_ms":1}{}`: "more than one",
 	} {
-		if _, response := c.do("POST /v1/maps/products/entries/1:expire", body, 400); !strings.Contains(response, quoted) {
+		_, response := c.do("POST /v1/maps/products/entries/1:expire", body, 400)
+		if !strings.Contains(response, quoted) {
 			t.Errorf("expire with body %s: got %s, want it to contain %q", body, response, quoted)
 		}
 	}

@@ -149,8 +149,8 @@ func printMaps(to printer, all []openapi.Map) {
 				if reads := m.Hits + m.Misses; reads > 0 {
 					ratio = fmt.Sprintf("%.1f %%", 100*float64(m.Hits)/float64(reads))
 				}
-				row(name, m.KeyType, withCommas(m.Entries), formatMiB(m.Bytes), expiryOf(m), limitOf(m), m.Policy, ratio,
-					withCommas(m.Evictions), withCommas(m.Expirations))
+				row(name, m.KeyType, withCommas(m.Entries), formatMiB(m.Bytes), expiryOf(m), limitOf(m), m.Policy,
+					ratio, withCommas(m.Evictions), withCommas(m.Expirations))
 			}
 		})
 }

@@ -137,8 +137,8 @@ func TestUnusualEventsAreShown(t *testing.T) {
 	defer c.Close()
 	p := browse(t, serveConsole(t, c), 1440, 900)
 	// Known and unknown names alternate, so the overview shows both, however the timestamps order the events.
-	names := []string{"entry_set", "constructor", "removal_requested", "__proto__", "leadership_transferred", "toString",
-		"map_cleared"}
+	names := []string{"entry_set", "constructor", "removal_requested", "__proto__", "leadership_transferred",
+		"toString", "map_cleared"}
 	for _, name := range names {
 		manage.Of(c).AddEvent(slog.LevelInfo, name, "a deployment", nil)
 	}

@@ -17,7 +17,7 @@ import (
 func TestThroughNginx(t *testing.T) { // see serveConsole
 	t.Run("editing", TestEditingAnEntry)
 	t.Run("conflict", TestConcurrentEditsConflict)
-	t.Run("map", TestChangingAMap)
+	t.Run("map", TestClearingAMap)
 	t.Run("members", TestMemberOperations)
 	t.Run("odd keys", TestUnusualKeysWithoutTrailingSlash)
 }
