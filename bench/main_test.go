@@ -112,12 +112,10 @@ func TestBeforeRunsAnotherBuild(t *testing.T) {
 	}
 }
 
-// TestServiceAndScale briefly runs the restart, scale and service cases. No request may fail, even during a
-// rolling restart.
-func TestServiceAndScale(t *testing.T) {
+func TestServiceFailsNoRequest(t *testing.T) {
 	var out bytes.Buffer
-	s, err := parse(strings.Fields("-systems imdgo,otter -cases restart,scale/near/3,service/1k/0 -rounds 1 "+
-		"-duration 100ms -idle 100ms -serve 100ms -rate 100 -keys 100 -entries 1000 -caches imdgo"), &out)
+	s, err := parse(strings.Fields("-systems imdgo,otter -cases service/1k/0 -serve 100ms -rate 100 -entries 1000 "+
+		"-caches imdgo"), &out)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -134,9 +132,6 @@ func TestServiceAndScale(t *testing.T) {
 		t.Fatalf("%v\n%s", err, &out)
 	}
 	for _, f := range []report.Result{
-		{Case: "restart/rolling", System: "imdgo", Metric: report.Requests},
-		{Case: "restart/kill", System: "imdgo", Metric: report.Max},
-		{Case: "scale/near/3", System: "imdgo", Metric: report.LeaderCPU},
 		{Case: "service/1k/0", System: "imdgo", Metric: report.P99},
 		{Case: "service/1k/0", System: "otter", Metric: report.P99},
 	} {

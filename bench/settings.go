@@ -45,11 +45,11 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 		flags.PrintDefaults()
 	}
 	o := &s.options
-	systems := flags.String("systems", system.Names(false), "clustered systems to run, out of "+system.Names(true))
+	systems := flags.String("systems", system.Names(), "systems to run")
 	caches := flags.String("caches", local.Names(), "in-process caches to run")
 	cases := flags.String("cases", "", "case name prefixes to run, such as set, set/leader or "+
 		"set/leader/512; all if empty")
-	callers := flags.String("callers", "1,64,512", "numbers of concurrent callers")
+	callers := flags.String("callers", "1,512", "numbers of concurrent callers")
 	quick := flags.Bool("quick", false, "run one short round of the main cases, in about two minutes; "+
 		"too noisy to quote")
 	updateReadmes := flags.Bool("numbers", false, "measure the results for the READMEs in nine minutes, and "+
@@ -57,11 +57,9 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.IntVar(&o.Rounds, "rounds", 5, "rounds per case; results are medians")
 	flags.DurationVar(&o.Duration, "duration", time.Second, "duration of each load, excluding the warm-up")
 	flags.Uint64Var(&o.Keys, "keys", 10_000, "number of keys to write and read")
-	flags.Uint64Var(&o.Entries, "entries", 1_000_000, "entries in the memory measurements")
+	flags.Uint64Var(&o.Entries, "entries", 1_000_000, "entries in the cases heap and service")
 	flags.IntVar(&o.Products, "products", 500_000, "entries in the cases zipf and uniform; a small cache has 2 %")
-	flags.Uint64Var(&o.Large, "large", 5_000_000, "entries in the large map; 0 skips it")
 	flags.DurationVar(&o.Idle, "idle", 10*time.Second, "how long to measure an idle cluster")
-	flags.DurationVar(&o.Steady, "steady", time.Minute, "how long to count elections in a healthy cluster")
 	flags.DurationVar(&o.Serve, "serve", 15*time.Second, "how long to load one instance of the HTTP service")
 	flags.IntVar(&o.Rate, "rate", 2000, "requests per second to the HTTP service")
 	flags.BoolVar(&o.OneProcess, "one-process", false, "run all nodes in one process")
@@ -87,7 +85,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	case *updateReadmes:
 		err = errors.Join(err, s.planReadmeRuns(*quick, stderr))
 	case *cases == "" && *quick:
-		o.Cases = []string{"set", "get", "read", "local", "zipf/full", "heap", "lag", "failover"}
+		o.Cases = []string{"set", "get", "local", "zipf/full", "heap", "failover"}
 	case *cases != "":
 		o.Cases = strings.Split(*cases, ",")
 	}
@@ -102,7 +100,6 @@ func applyQuickMode(o *suite.Options) {
 	o.Rounds = 1
 	o.Duration = 250 * time.Millisecond
 	o.Entries = 100_000
-	o.Large = 100_000
 	o.Products = min(o.Products, 50_000)
 	o.Idle = min(o.Idle, 3*time.Second)
 	o.Serve = time.Second
@@ -137,7 +134,7 @@ func (s *settings) parseSystems(list string) error {
 	for name := range strings.SplitSeq(list, ",") {
 		found, ok := system.Find(name)
 		if !ok {
-			return fmt.Errorf("-systems %q: want one of %s", name, system.Names(true))
+			return fmt.Errorf("-systems %q: want one of %s", name, system.Names())
 		}
 		if reason := found.SkipReason(); reason != "" {
 			s.skipped = append(s.skipped, found.Title+" is skipped: "+reason)

@@ -28,7 +28,7 @@ func versions(o suite.Options) map[string]string {
 		}
 	}
 	for _, name := range o.Caches {
-		if k, ok := local.Find(name); ok && k.Module != "" {
+		if k, ok := local.Find(name); ok {
 			found[k.Module] = modules[k.Module]
 		}
 	}

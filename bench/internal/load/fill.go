@@ -11,8 +11,8 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/system"
 )
 
-// Fill writes each key in [from, to) once, in batches. It calls ttl to get the TTL of each batch.
-func Fill(ctx context.Context, n system.Node, from, to uint64, ttl func() time.Duration) error {
+// Fill writes each key in [from, to) once, in batches, with [TTL].
+func Fill(ctx context.Context, n system.Node, from, to uint64) error {
 	const callers, batch = 8, 100
 	var next atomic.Uint64
 	next.Store(from)
@@ -28,7 +28,7 @@ func Fill(ctx context.Context, n system.Node, from, to uint64, ttl func() time.D
 				for i := first; i < min(first+batch, to); i++ {
 					keys = append(keys, Key(i))
 				}
-				if err := fillBatch(ctx, n, c, keys, ttl); err != nil {
+				if err := fillBatch(ctx, n, c, keys); err != nil {
 					return fmt.Errorf("filling from key %d: %w", first, err)
 				}
 			}
@@ -39,9 +39,9 @@ func Fill(ctx context.Context, n system.Node, from, to uint64, ttl func() time.D
 }
 
 // fillBatch writes one batch. It retries, because an overloaded system may reject writes temporarily.
-func fillBatch(ctx context.Context, n system.Node, caller int, keys []string, ttl func() time.Duration) (err error) {
+func fillBatch(ctx context.Context, n system.Node, caller int, keys []string) (err error) {
 	for range 5 {
-		if err = n.SetMany(ctx, caller, keys, Value, ttl()); err == nil {
+		if err = n.SetMany(ctx, caller, keys, Value, TTL); err == nil {
 			return nil
 		}
 		time.Sleep(100 * time.Millisecond)

@@ -20,15 +20,12 @@ type Spec struct {
 	Callers int           // number of concurrent goroutines
 	For     time.Duration // how long the workload runs
 	Keys    uint64        // size of the key space, which is sampled uniformly
-	Batch   int           // entries that one OpSetMany writes
-	Size    int           // value size for OpSet, in bytes; 0 means len(Value)
 }
 
 // TTL is the time to live of expiring writes. It is long enough that no entry expires during a run.
 const TTL = time.Hour
 
-// Result is the outcome of a workload. Ops counts the entries written or read, and Latency covers only
-// successful calls.
+// Result is the outcome of a workload. Ops and Latency cover only successful calls.
 type Result struct {
 	Ops       int64
 	Elapsed   time.Duration // from the start of the first call to the return of the last
@@ -43,9 +40,6 @@ type Result struct {
 func Run(ctx context.Context, n system.Node, spec Spec) (Result, error) {
 	if spec.Callers < 1 || spec.Keys < 1 {
 		return Result{}, fmt.Errorf("%d callers and %d keys: want at least one of each", spec.Callers, spec.Keys)
-	}
-	if spec.Op == system.OpSetMany && uint64(spec.Batch) > spec.Keys {
-		return Result{}, fmt.Errorf("batch size %d exceeds the number of keys, %d", spec.Batch, spec.Keys)
 	}
 	callers := make([]*caller, spec.Callers)
 	all := newHistogram()
@@ -70,7 +64,7 @@ func Run(ctx context.Context, n system.Node, spec Spec) (Result, error) {
 	return result, nil
 }
 
-// Value is the default 100-byte value.
+// Value is the value of every entry: 100 bytes.
 var Value = []byte("imdgo beside its peers: one hundred bytes, the same for all of them, as a session or a " +
 	"price might be")[:100]
 
@@ -95,50 +89,33 @@ type caller struct {
 	index     int
 	rng       *rand.Rand
 	latencies recorder
-	keys      []string // the current batch of OpSetMany; nil for other operations
-	value     []byte   // the value that OpSet writes
 
 	ops, failed, missed int64
 	err                 error // the first error
 }
 
 func newCaller(n system.Node, spec Spec, index int, all *histogram) *caller {
-	c := &caller{
+	return &caller{
 		node:      n,
 		spec:      spec,
 		index:     index,
 		rng:       rand.New(rand.NewPCG(uint64(index), 1)),
 		latencies: recorder{histogram: all},
-		value:     Value,
 	}
-	if spec.Size > 0 {
-		c.value = make([]byte, spec.Size)
-	}
-	if spec.Op == system.OpSetMany {
-		c.keys = make([]string, spec.Batch)
-	}
-	return c
 }
 
 func (c *caller) run(ctx context.Context, until time.Time) {
 	defer c.latencies.Flush()
 	for i := 0; ; i++ {
 		if c.spec.Op == system.OpGet && i%sampleInterval != 0 {
-			c.count(c.call(ctx, system.OpGet))
+			c.count(c.call(ctx))
 			continue
-		}
-		op := c.spec.Op
-		if op == system.OpMixed {
-			op = system.OpGet
-			if c.rng.IntN(10) == 0 {
-				op = system.OpSet
-			}
 		}
 		start := time.Now()
 		if start.After(until) || ctx.Err() != nil {
 			return
 		}
-		err := c.call(ctx, op)
+		err := c.call(ctx)
 		c.count(err)
 		if err == nil {
 			c.latencies.Record(time.Since(start))
@@ -149,7 +126,7 @@ func (c *caller) run(ctx context.Context, until time.Time) {
 // count records the outcome of a call.
 func (c *caller) count(err error) {
 	if err == nil {
-		c.ops += int64(max(len(c.keys), 1))
+		c.ops++
 		return
 	}
 	c.failed++
@@ -159,41 +136,17 @@ func (c *caller) count(err error) {
 	time.Sleep(time.Millisecond) // avoid spinning on calls that fail immediately
 }
 
-func (c *caller) call(ctx context.Context, op system.Op) error {
-	switch op {
+func (c *caller) call(ctx context.Context) error {
+	switch c.spec.Op {
 	case system.OpSet:
-		return c.node.Set(ctx, c.index, c.key(), c.value, 0)
-	case system.OpSetTTL:
-		return c.node.Set(ctx, c.index, c.key(), Value, TTL)
-	case system.OpSetMany:
-		first := c.rng.Uint64N(c.spec.Keys) // consecutive keys, because a transaction may reject duplicates
-		for i := range c.keys {
-			c.keys[i] = Key((first + uint64(i)) % c.spec.Keys)
-		}
-		return c.node.SetMany(ctx, c.index, c.keys, Value, 0)
-	case system.OpInsert:
-		return c.node.Set(ctx, c.index, newKey(), Value, 0)
-	case system.OpMiss:
-		if loader, ok := c.node.(system.Loader); ok {
-			return c.countMiss(loader.GetOrLoad(ctx, newKey(), Value))
-		}
-	case system.OpInvalidate:
-		if loader, ok := c.node.(system.Loader); ok {
-			return loader.Invalidate(ctx, c.key())
-		}
+		return c.node.Set(ctx, c.index, c.key(), Value, 0)
 	case system.OpGet:
 		return c.countMiss(c.node.Get(ctx, c.index, c.key()))
-	case system.OpRead:
-		return c.countMiss(c.node.Read(ctx, c.index, c.key()))
 	}
-	return fmt.Errorf("unknown operation %q", op)
+	return fmt.Errorf("unknown operation %q", c.spec.Op)
 }
 
 func (c *caller) key() string { return Key(c.rng.Uint64N(c.spec.Keys)) }
-
-// newKey returns a key that is very unlikely to exist. It uses the global generator, because those of the
-// callers have fixed seeds and would repeat the keys of the previous run.
-func newKey() string { return Key(rand.Uint64()) }
 
 func (c *caller) countMiss(value []byte, err error) error {
 	if err == nil && value == nil {

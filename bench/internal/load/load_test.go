@@ -3,7 +3,6 @@ package load
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -66,16 +65,6 @@ func (m *fakeNode) Set(_ context.Context, _ int, key string, value []byte, ttl t
 	return m.fail
 }
 
-func (m *fakeNode) SetMany(ctx context.Context, caller int, keys []string, value []byte, ttl time.Duration) error {
-	if sorted := slices.Sorted(slices.Values(keys)); len(slices.Compact(sorted)) != len(keys) {
-		return errors.New("duplicate key")
-	}
-	for _, key := range keys {
-		_ = m.Set(ctx, caller, key, value, ttl)
-	}
-	return m.fail
-}
-
 func (m *fakeNode) Get(_ context.Context, _ int, key string) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -86,14 +75,13 @@ func newFakeNode() *fakeNode { return &fakeNode{entries: make(map[string][]byte)
 
 func TestRunPerformsEachOperation(t *testing.T) {
 	const keys = 150
-	for _, op := range []system.Op{system.OpSet, system.OpSetTTL, system.OpSetMany, system.OpGet, system.OpMixed} {
+	for _, op := range []system.Op{system.OpSet, system.OpGet} {
 		m := newFakeNode()
 		r, err := Run(context.Background(), m, Spec{
 			Op:      op,
 			Callers: 4,
 			For:     20 * time.Millisecond,
 			Keys:    keys,
-			Batch:   100,
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -104,14 +92,11 @@ func TestRunPerformsEachOperation(t *testing.T) {
 		if writes := op != system.OpGet; writes != (len(m.entries) > 0) || len(m.entries) > keys {
 			t.Errorf("%s: got %d entries, want none after reads and 1 to 150 after writes", op, len(m.entries))
 		}
-		if (m.ttls > 0) != (op == system.OpSetTTL) {
-			t.Errorf("%s: got %d writes with a TTL, want them only for set-ttl", op, m.ttls)
+		if m.ttls > 0 {
+			t.Errorf("%s: got %d writes with a TTL, want none", op, m.ttls)
 		}
 		if op == system.OpGet && r.Missed != r.Ops {
 			t.Errorf("%d of %d reads of an empty node missed, want all", r.Missed, r.Ops)
-		}
-		if op == system.OpSetMany && r.Ops != 100*r.Latency.Count {
-			t.Errorf("got %d entries in %d calls, want 100 per call", r.Ops, r.Latency.Count)
 		}
 	}
 }

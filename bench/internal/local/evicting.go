@@ -4,9 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/Yiling-J/theine-go"
-	"github.com/dgraph-io/ristretto/v2"
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/maypok86/otter/v2"
 )
 
@@ -81,93 +78,4 @@ func (c *otterCache[V]) Write(keys []string, value V) (stored int) {
 		c.c.Set(key, value)
 	}
 	return len(keys)
-}
-
-type ristrettoCache[V any] struct{ c *ristretto.Cache[string, V] }
-
-func newRistretto[V any](capacity int) (Cache[V], error) {
-	// Like the other caches, do not count per-entry bookkeeping against the limit.
-	c, err := ristretto.NewCache(&ristretto.Config[string, V]{
-		NumCounters:        int64(10 * capacity),
-		MaxCost:            int64(withHeadroom(capacity)),
-		BufferItems:        64,
-		IgnoreInternalCost: true,
-	})
-	return &ristrettoCache[V]{c}, err
-}
-
-// Set retries after a flush, because ristretto drops writes while its buffer is full.
-func (c *ristrettoCache[V]) Set(key string, value V) error {
-	for !c.c.SetWithTTL(key, value, 1, TTL) {
-		c.c.Wait()
-	}
-	return nil
-}
-
-func (c *ristrettoCache[V]) Flush() { c.c.Wait() }
-func (c *ristrettoCache[V]) Close() error {
-	c.c.Close()
-	return nil
-}
-
-func (c *ristrettoCache[V]) Read(keys []string, use func(V) bool) (found int) {
-	for _, key := range keys {
-		v, ok := c.c.Get(key)
-		if ok && use(v) {
-			found++
-		}
-	}
-	return found
-}
-
-type theineCache[V any] struct{ c *theine.Cache[string, V] }
-
-func newTheine[V any](capacity int) (Cache[V], error) {
-	c, err := theine.NewBuilder[string, V](int64(withHeadroom(capacity))).Build()
-	return &theineCache[V]{c}, err
-}
-
-func (c *theineCache[V]) Set(key string, value V) error {
-	c.c.SetWithTTL(key, value, 1, TTL)
-	return nil
-}
-
-func (c *theineCache[V]) Flush() { c.c.Wait() }
-func (c *theineCache[V]) Close() error {
-	c.c.Close()
-	return nil
-}
-
-func (c *theineCache[V]) Read(keys []string, use func(V) bool) (found int) {
-	for _, key := range keys {
-		v, ok := c.c.Get(key)
-		if ok && use(v) {
-			found++
-		}
-	}
-	return found
-}
-
-type lruCache[V any] struct{ c *lru.Cache[string, V] }
-
-func newLRU[V any](capacity int) (Cache[V], error) {
-	c, err := lru.New[string, V](withHeadroom(capacity))
-	return &lruCache[V]{c}, err
-}
-
-func (c *lruCache[V]) Set(key string, value V) error {
-	c.c.Add(key, value)
-	return nil
-}
-func (c *lruCache[V]) Flush()       {}
-func (c *lruCache[V]) Close() error { return nil }
-
-func (c *lruCache[V]) Read(keys []string, use func(V) bool) (found int) {
-	for _, key := range keys {
-		v, ok := c.c.Get(key)
-		if ok && use(v) {
-			found++
-		}
-	}
-	return found
 }

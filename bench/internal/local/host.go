@@ -14,7 +14,6 @@ import (
 const (
 	OpOpen     = "local-open"     // string, a Kind.Name → nothing
 	OpProducts = "local-products" // ProductArgs → nothing
-	OpCapacity = "local-capacity" // CapacityArgs → Capacity
 	OpReads    = "local-reads"    // ReadsArgs → Reads
 	OpFill     = "local-fill"     // FillArgs → FillResult
 )
@@ -50,7 +49,6 @@ func (h *Host) Handlers() map[string]process.Handler {
 		OpReads:    process.HandlerFor(h.reads),
 		OpProducts: process.HandlerFor(h.openProducts),
 		OpFill:     process.HandlerFor(fill),
-		OpCapacity: process.HandlerFor(capacity),
 	}
 }
 

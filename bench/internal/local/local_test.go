@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/bench/internal/load"
 )
 
@@ -51,8 +52,8 @@ func TestUnknownCacheIsRejected(t *testing.T) {
 func TestProductWorkloadsHitInEveryCache(t *testing.T) {
 	for _, kind := range productKinds {
 		for _, args := range []ProductArgs{
-			{Values: Pointers}, {Values: MappedStructs, Budget: Default}, {Values: Strings, Call: LoadHit},
-			{Values: UUIDStructs, Uniform: true, Budget: Partial}, {Call: LoadMiss}, {Call: Set, Budget: Default},
+			{Budget: Full}, {Budget: Default}, {Call: LoadHit},
+			{Uniform: true, Budget: Partial}, {Call: LoadMiss}, {Call: Set, Budget: Default},
 		} {
 			args.Kind, args.Products = kind, 5000
 			t.Run(fmt.Sprint(args), func(t *testing.T) {
@@ -74,16 +75,33 @@ func TestProductWorkloadsHitInEveryCache(t *testing.T) {
 
 func TestBudgetHoldsNineTenthsOfOttersEntries(t *testing.T) {
 	const memory = 32 << 20
-	ours, err := capacity(CapacityArgs{"imdgo", memory})
+	const n = memory / 384 // more products than fit
+	otterHeap, err := products.otterHeap(n)
 	if err != nil {
 		t.Fatal(err)
 	}
-	otter, err := capacity(CapacityArgs{"otter", memory})
+	before, err := usageAfterGC()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if ours.Entries < otter.Entries*9/10 || ours.Heap > memory*11/10 {
-		t.Errorf("imdgo: %+v, otter: %+v; want 90%% of otter's entries within 110%% of the memory", ours, otter)
+	c, err := openImdgo[Product](imdgo.WithMemoryBytes(memory))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if err := products.store(c, n); err != nil {
+		t.Fatal(err)
+	}
+	entries := int64(products.readAll(c, n))
+	after, err := usageAfterGC()
+	if err != nil {
+		t.Fatal(err)
+	}
+	heap := after.Heap - before.Heap
+	otterEntries := n * memory / otterHeap
+	if entries < otterEntries*9/10 || heap > memory*11/10 {
+		t.Errorf("got %d entries in %d bytes; want 90%% of otter's %d within 110%% of the memory", entries, heap,
+			otterEntries)
 	}
 }
 
@@ -108,7 +126,7 @@ func TestFullImdgoHasOttersHeap(t *testing.T) {
 	heaps := make(map[string]int64)
 	for _, kind := range []string{"imdgo", "otter"} {
 		h := new(Host)
-		if _, err := h.openProducts(ProductArgs{Kind: kind, Products: 30_000, Values: MappedStructs}); err != nil {
+		if _, err := h.openProducts(ProductArgs{Kind: kind, Products: 60_000}); err != nil {
 			t.Fatal(err)
 		}
 		r, err := h.reads(ReadsArgs{Procs: 1, For: time.Millisecond})

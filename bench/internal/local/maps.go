@@ -4,9 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"sync"
-
-	cmap "github.com/orcaman/concurrent-map/v2"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/bench/internal/process"
@@ -108,45 +105,3 @@ func (c *imdgoCache[V]) Close() error { return c.cache.Close() }
 
 // LogBytes returns the size of the Raft log.
 func (c *imdgoCache[V]) LogBytes() int64 { return c.cache.Stats().LogBytes }
-
-type syncMap[V any] struct{ m sync.Map }
-
-func newSyncMap[V any](int) (Cache[V], error) { return new(syncMap[V]), nil }
-
-func (c *syncMap[V]) Set(key string, value V) error {
-	c.m.Store(key, value)
-	return nil
-}
-func (c *syncMap[V]) Flush()       {}
-func (c *syncMap[V]) Close() error { return nil }
-
-func (c *syncMap[V]) Read(keys []string, use func(V) bool) (found int) {
-	for _, key := range keys {
-		v, ok := c.m.Load(key)
-		if ok && use(v.(V)) {
-			found++
-		}
-	}
-	return found
-}
-
-type concurrentMap[V any] struct{ m cmap.ConcurrentMap[string, V] }
-
-func newConcurrentMap[V any](int) (Cache[V], error) { return &concurrentMap[V]{cmap.New[V]()}, nil }
-
-func (c *concurrentMap[V]) Set(key string, value V) error {
-	c.m.Set(key, value)
-	return nil
-}
-func (c *concurrentMap[V]) Flush()       {}
-func (c *concurrentMap[V]) Close() error { return nil }
-
-func (c *concurrentMap[V]) Read(keys []string, use func(V) bool) (found int) {
-	for _, key := range keys {
-		v, ok := c.m.Get(key)
-		if ok && use(v) {
-			found++
-		}
-	}
-	return found
-}

@@ -16,23 +16,10 @@ import (
 type ProductArgs struct {
 	Kind     string
 	Products int // number of entries
-	Values   Values
 	Call     Call
 	Budget   Budget
 	Uniform  bool // otherwise the keys follow a Zipf distribution
 }
-
-// Values selects the type of the values.
-type Values int
-
-// The types of values.
-const (
-	Structs       Values = iota // Product
-	Pointers                    // *Product
-	UUIDStructs                 // UUIDProduct
-	MappedStructs               // MappedProduct
-	Strings                     // of 100 bytes
-)
 
 // Call selects what is measured.
 type Call int
@@ -65,19 +52,7 @@ var productKinds = []string{"imdgo", "otter", "otter coarse"}
 func RunsProducts(kind string) bool { return slices.Contains(productKinds, kind) }
 
 func (h *Host) openProducts(args ProductArgs) (none process.None, err error) {
-	switch args.Values {
-	case Structs:
-		err = products.host(h, args)
-	case Pointers:
-		err = pointers.host(h, args)
-	case UUIDStructs:
-		err = uuidProducts.host(h, args)
-	case MappedStructs:
-		err = mappedProducts.host(h, args)
-	case Strings:
-		err = texts.host(h, args)
-	}
-	return none, err
+	return none, products.host(h, args)
 }
 
 // host sets up h to run a workload on a filled and warm cache.

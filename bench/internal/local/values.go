@@ -2,13 +2,10 @@ package local
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/google/uuid"
 
 	"github.com/inelpandzic/imdgo/bench/internal/load"
 )
@@ -28,11 +25,7 @@ var (
 		func(int) []byte { return bytes.Clone(load.Value) },
 		func(b []byte) bool { return len(b) > 0 && b[0] != 0 },
 	}
-	texts          = valueType[string]{func(int) string { return string(load.Value) }, useString}
-	products       = valueType[Product]{newProduct, func(p Product) bool { return p.use() }}
-	pointers       = valueType[*Product]{func(i int) *Product { return new(newProduct(i)) }, (*Product).use}
-	uuidProducts   = valueType[UUIDProduct]{newUUIDProduct, func(p UUIDProduct) bool { return p.use() }}
-	mappedProducts = valueType[MappedProduct]{newMappedProduct, func(p MappedProduct) bool { return p.use() }}
+	products = valueType[Product]{newProduct, func(p Product) bool { return p.use() }}
 )
 
 // filled returns a new cache that holds n values.
@@ -105,27 +98,4 @@ func newProduct(i int) Product {
 
 func (p *Product) use() bool {
 	return useString(p.Name) && useString(p.Description) && useString(p.Seller.Name)
-}
-
-// UUIDProduct is a Product with a field that has its own unmarshaling method.
-type UUIDProduct struct {
-	UUID uuid.UUID
-	Product
-}
-
-func newUUIDProduct(i int) UUIDProduct {
-	p := UUIDProduct{Product: newProduct(i)}
-	binary.BigEndian.PutUint64(p.UUID[8:], uint64(i))
-	return p
-}
-
-// MappedProduct is a UUIDProduct with a map.
-type MappedProduct struct {
-	UUIDProduct
-	Attributes map[string]string
-}
-
-func newMappedProduct(i int) MappedProduct {
-	attributes := map[string]string{"color": strings.Clone("brown"), "material": strings.Clone("teak")}
-	return MappedProduct{newUUIDProduct(i), attributes}
 }

@@ -26,7 +26,7 @@ type Host struct {
 	dirs       []string // node directories, which Close removes
 	cpuProfile *os.File // nil unless a CPU profile is running
 
-	stopProbes          chan struct{} // closed to stop the probe writes of all nodes; see ProbeWritesArgs
+	stopProbes          chan struct{} // closed to stop the probe writes of all nodes
 	lastAckedWriteStart atomic.Int64  // start of the latest acknowledged probe write, in Unix nanoseconds
 }
 
@@ -41,19 +41,13 @@ func (h *Host) Handlers() map[string]process.Handler {
 		OpOpen:            process.HandlerFor(h.open),
 		OpReady:           process.HandlerFor(h.ready),
 		OpIsLeader:        process.HandlerFor(h.isLeader),
-		OpTerm:            process.HandlerFor(h.term),
 		OpLoad:            process.HandlerFor(h.load),
 		OpFill:            process.HandlerFor(h.fill),
 		OpUsage:           process.HandlerFor(h.usage),
-		OpSeries:          process.HandlerFor(h.series),
-		OpWatch:           process.HandlerFor(h.watch),
 		OpProbeWrites:     process.HandlerFor(h.probeWrites),
 		OpStopProbeWrites: process.HandlerFor(h.stopProbeWrites),
 		OpLastAckedWrite:  process.HandlerFor(h.lastAckedWrite),
 		OpProfile:         process.HandlerFor(h.controlProfiling),
-		OpExpiry:          process.HandlerFor(h.expiry),
-		OpSpin:            process.HandlerFor(h.spin),
-		OpClose:           process.HandlerFor(h.closeNode),
 		OpServe:           process.HandlerFor(h.serve),
 	}
 }
@@ -133,36 +127,6 @@ func (h *Host) isLeader(index int) (bool, error) {
 	return n.IsLeader(ctx)
 }
 
-func (h *Host) term(index int) (uint64, error) {
-	n, err := h.node(index)
-	if err != nil {
-		return 0, err
-	}
-	if t, ok := n.(interface{ Term() uint64 }); ok {
-		return t.Term(), nil
-	}
-	return 0, system.ErrUnsupported
-}
-
-// spin starts goroutines that burn CPU until the process exits.
-func (h *Host) spin(goroutines int) (none process.None, err error) {
-	for range goroutines {
-		go func() {
-			for n := 0; n >= 0; n++ {
-			}
-		}()
-	}
-	return none, nil
-}
-
-func (h *Host) closeNode(index int) (none process.None, err error) {
-	n, err := h.node(index)
-	if err != nil {
-		return none, err
-	}
-	return none, n.Close()
-}
-
 func (h *Host) load(args LoadArgs) (r load.Result, err error) {
 	n, err := h.node(args.Node)
 	if err != nil {
@@ -176,7 +140,7 @@ func (h *Host) fill(args FillArgs) (none process.None, err error) {
 	if err != nil {
 		return none, err
 	}
-	return none, load.Fill(context.Background(), n, args.From, args.To, func() time.Duration { return load.TTL })
+	return none, load.Fill(context.Background(), n, args.From, args.To)
 }
 
 // usage returns the combined usage of this process and its nodes' subprocesses.

@@ -61,41 +61,17 @@ func newTestHost(m *fakeNode) *Host {
 	return h
 }
 
-func TestWatcherSeesWhatTheSeriesWrites(t *testing.T) {
-	h := newTestHost(new(fakeNode))
-	args := SeriesArgs{Node: 1, Key: "k", Count: 20, Every: time.Millisecond}
-	var spans []Span
-	var writer sync.WaitGroup
-	writer.Go(func() {
-		var err error
-		if spans, err = h.series(args); err != nil {
-			t.Error(err)
-		}
-	})
-	seen, err := h.watch(args)
-	writer.Wait()
-	if err != nil || len(seen) != 20 || len(spans) != 20 {
-		t.Fatalf("watch saw %d of %d writes, error %v; want 20 of 20", len(seen), len(spans), err)
-	}
-	for i, s := range spans {
-		if seen[i] < s.Start || s.End < s.Start || i > 0 && seen[i] < seen[i-1] {
-			t.Errorf("write %d with span %v was seen at %d; want it seen in order, and after its start",
-				i, s, seen[i])
-		}
-	}
-}
-
 func TestProbeWritesContinueUntilStopped(t *testing.T) {
 	h := newTestHost(&fakeNode{fails: 5})
 	done := make(chan []Span)
 	go func() {
-		spans, err := h.probeWrites(ProbeWritesArgs{Node: 1, Callers: 3, Timeout: time.Second})
+		spans, err := h.probeWrites(1)
 		if err != nil {
 			t.Error(err)
 		}
 		done <- spans
 	}()
-	if _, err := h.watchFor(load.Key(2010)); err != nil {
+	if _, err := h.watchFor(load.Key(10)); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // stopping is idempotent

@@ -3,8 +3,6 @@
 package node
 
 import (
-	"time"
-
 	"github.com/inelpandzic/imdgo/bench/internal/load"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
 )
@@ -14,19 +12,13 @@ const (
 	OpOpen            = "open"     // OpenArgs → nothing
 	OpReady           = "ready"    // int, the node index → nothing; blocks until the node is ready
 	OpIsLeader        = "leads"    // int, the node index → bool
-	OpTerm            = "term"     // int, the node index → uint64, the Raft term
 	OpLoad            = "load"     // LoadArgs → load.Result
 	OpFill            = "fill"     // FillArgs → nothing
 	OpUsage           = "usage"    // bool, whether to collect garbage first → process.Usage
-	OpSeries          = "series"   // SeriesArgs → []Span
-	OpWatch           = "watch"    // SeriesArgs → []int64, the time at which each value became visible
-	OpProbeWrites     = "attempts" // ProbeWritesArgs → []Span, the acknowledged writes; blocks until OpStopProbeWrites
+	OpProbeWrites     = "attempts" // int, the node index → []Span; blocks until OpStopProbeWrites
 	OpLastAckedWrite  = "newest"   // → int64, start time of the latest acknowledged probe write
 	OpStopProbeWrites = "halt"     // → nothing; stops the probe writes
-	OpSpin            = "spin"     // int, the number of busy-looping goroutines to start → nothing
-	OpClose           = "close"    // int, the node index → nothing
 	OpServe           = "serve"    // ServeArgs → string, the address
-	OpExpiry          = "expiry"   // ExpiryArgs → ExpiryResult
 	OpProfile         = "profile"  // ProfileArgs → nothing
 )
 
@@ -48,16 +40,6 @@ type FillArgs struct {
 	From, To uint64
 }
 
-// SeriesArgs describes a series of writes, which OpSeries performs and OpWatch observes. The series stores
-// the numbers from 1 to Count under Key, one per interval Every.
-type SeriesArgs struct {
-	Node     int
-	Key      string
-	Count    int
-	Every    time.Duration
-	Notified bool // OpWatch uses change notifications instead of polling
-}
-
 // ServeArgs starts the HTTP service in front of a node.
 type ServeArgs struct {
 	Node        int
@@ -66,14 +48,6 @@ type ServeArgs struct {
 
 // A Span holds the start and end of one call, in Unix nanoseconds.
 type Span struct{ Start, End int64 }
-
-// ProbeWritesArgs starts probe writes, which show when the cluster accepts writes. They continue until
-// [OpStopProbeWrites], and the acknowledged ones are recorded.
-type ProbeWritesArgs struct {
-	Node    int
-	Callers int
-	Timeout time.Duration `json:"Patience"` // per write; older builds (see -before) expect this JSON key
-}
 
 // ProfileArgs controls profiling. If CPUProfilePath is set, a CPU profile is started. Otherwise any running CPU
 // profile is stopped, and a heap profile is written if HeapProfilePath is set.

@@ -17,7 +17,6 @@ type Usage struct {
 	RSS     int64         // resident bytes
 	Heap    int64         // bytes of live and not yet collected objects
 	Mallocs uint64        // objects allocated
-	Sent    int64         // bytes written to sockets, pipes and files; 0 without /proc
 	// Collector is the runtime's estimate of the CPU time spent on garbage collection.
 	Collector   time.Duration
 	Collections uint32 // number of completed GC cycles
@@ -25,13 +24,13 @@ type Usage struct {
 
 // Add returns the sum of u and v.
 func (u Usage) Add(v Usage) Usage {
-	return Usage{u.CPU + v.CPU, u.RSS + v.RSS, u.Heap + v.Heap, u.Mallocs + v.Mallocs, u.Sent + v.Sent,
+	return Usage{u.CPU + v.CPU, u.RSS + v.RSS, u.Heap + v.Heap, u.Mallocs + v.Mallocs,
 		u.Collector + v.Collector, u.Collections + v.Collections}
 }
 
 // Sub returns the growth since an earlier usage.
 func (u Usage) Sub(v Usage) Usage {
-	return Usage{u.CPU - v.CPU, u.RSS - v.RSS, u.Heap - v.Heap, u.Mallocs - v.Mallocs, u.Sent - v.Sent,
+	return Usage{u.CPU - v.CPU, u.RSS - v.RSS, u.Heap - v.Heap, u.Mallocs - v.Mallocs,
 		u.Collector - v.Collector, u.Collections - v.Collections}
 }
 
@@ -54,15 +53,8 @@ func CurrentUsage() (Usage, error) {
 	runtime.ReadMemStats(&m)
 	collector := []metrics.Sample{{Name: "/cpu/classes/gc/total:cpu-seconds"}}
 	metrics.Read(collector)
-	return Usage{CPU: cpu, RSS: residentBytes(), Heap: int64(m.HeapAlloc), Mallocs: m.Mallocs, Sent: bytesWritten(),
+	return Usage{CPU: cpu, RSS: residentBytes(), Heap: int64(m.HeapAlloc), Mallocs: m.Mallocs,
 		Collector: time.Duration(collector[0].Value.Float64() * float64(time.Second)), Collections: m.NumGC}, nil
-}
-
-// bytesWritten returns the number of bytes that this process has written, or 0 without /proc.
-func bytesWritten() (written int64) {
-	text, _ := os.ReadFile("/proc/self/io") // without it, the result is 0
-	_, _ = fmt.Sscanf(string(text), "rchar: %d\nwchar: %d", new(int64), &written)
-	return written
 }
 
 // residentBytes returns this process's resident memory in bytes, or 0 without /proc.

@@ -11,12 +11,8 @@ var CallLabels = map[string]string{
 	"zipf/small":      "small, Zipf",
 	"zipf/load":       "small, Zipf, a hit of GetOrLoad",
 	"zipf/full":       "full, Zipf",
-	"zipf/pointers":   "full, Zipf, pointers",
-	"zipf/map":        "full, Zipf, with a UUID and a map",
-	"zipf/strings":    "full, Zipf, strings",
 	"uniform/full":    "full, uniform",
 	"uniform/partial": "partly full, uniform",
-	"uniform/uuid":    "partly full, uniform, with a UUID",
 	"single/set":      "Set",
 	"single/miss":     "a miss of GetOrLoad",
 }
@@ -28,9 +24,9 @@ func (r *Report) callTables() []table {
 	const columns = " Times are per call, over all CPUs, and include garbage collection (GC). Ratios are to " +
 		referenceCache + "."
 	return []table{
-		r.callTable("Reads of hot entries", "With a TTL where the cache has one. rueidis reads from the "+
+		r.callTable("Reads of hot entries", "rueidis reads from the "+
 			"client-side cache of Redis, and does not decode."+columns, "local/"),
-		r.callTable("Reads in one process", "Structs of 14 fields and 260 encoded bytes, or strings of 100 bytes. "+
+		r.callTable("Reads in one process", "Structs of 14 fields and 260 encoded bytes. "+
 			"By default, a small cache has 10,000 entries, and the others 500,000. Partly full means 40 %. "+
 			"Every read is a hit."+columns, "zipf/", "uniform/"),
 		r.callTable("Writes on a single node", "The structs of the small cache. A miss stores a new key in a full "+

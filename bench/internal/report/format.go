@@ -51,17 +51,15 @@ func formatInt(v float64) string {
 // Format formats a value of this metric.
 func (m Metric) Format(v float64) string {
 	switch m {
-	case P50, P99, Max, CPUPerOp, Time, LeaderCPU, OtherCPU, Lag, BusyLag, CollectorPerOp:
+	case P50, P99, Max, CPUPerOp, Time, CollectorPerOp:
 		return Duration(v)
 	case HeapBytes, RSSBytes, LogBytes:
 		return fmt.Sprintf("%.0f B", v)
-	case LeaderSent, IdleSent:
-		return Count(v) + " B"
 	case Resident, LiveHeap:
 		return formatInt(v/(1<<20)) + " MiB"
 	case Collections, Queries, TotalQueries, PeakQueries:
 		return formatInt(v)
-	case CorePercent, IdleLeader, IdleOther:
+	case CorePercent:
 		return fmt.Sprintf("%.2f %%", v)
 	case Allocs:
 		return strings.TrimSuffix(fmt.Sprintf("%.2f", v), ".00")

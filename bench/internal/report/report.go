@@ -46,8 +46,6 @@ const (
 	LogBytes    Metric = "of which log bytes per entry"
 	RSSBytes    Metric = "rss bytes per entry"
 	CorePercent Metric = "percent of a core"
-	Elections   Metric = "elections"
-	Entries     Metric = "entries"
 	Queries     Metric = "queries per 1,000 requests"
 	LiveHeap    Metric = "live heap bytes"
 
@@ -55,20 +53,7 @@ const (
 	TotalQueries Metric = "queries"
 	PeakQueries  Metric = "most queries in a second"
 
-	// Metrics of the scale cases, which vary the cluster size. "Other" is the mean over all nodes but the
-	// leader.
-	LeaderCPU  Metric = "leader's cpu ns per write"
-	OtherCPU   Metric = "another node's cpu ns per write"
-	LeaderSent Metric = "leader's bytes per write"
-	Lag        Metric = "lag ns"
-	BusyLag    Metric = "lag under load ns"
-	IdleLeader Metric = "idle leader's percent of a core"
-	IdleOther  Metric = "another idle node's percent of a core"
-	IdleSent   Metric = "idle leader's bytes per second"
-
 	// Metrics of the HTTP service cases.
-	Requests       Metric = "requests"
-	Failed         Metric = "failed requests"
 	CollectorPerOp Metric = "collector's ns per op"
 	Collections    Metric = "collections"
 	Resident       Metric = "most resident bytes"
@@ -84,15 +69,6 @@ type Result struct {
 	Min    float64   `json:"least"`
 	Max    float64   `json:"most"`
 }
-
-func (f *Result) sum() (sum float64) {
-	for _, v := range f.Values {
-		sum += v
-	}
-	return sum
-}
-
-func (f *Result) mean() float64 { return f.sum() / float64(len(f.Values)) }
 
 // Add records the value of one round.
 func (r *Report) Add(caseName, system string, metric Metric, value float64) {

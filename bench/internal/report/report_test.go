@@ -20,14 +20,13 @@ func sample() *Report {
 		}, Versions: map[string]string{"b": "2", "a": "1"}, Setup: []string{"so"}}
 	for i, system := range []string{"redis-wait", "nats", "imdgo", "etcd", "redis"} {
 		for _, name := range []string{"set/leader/1", "set/leader/64", "set/leader/512", "set/follower/512",
-			"read/follower/512", "get/follower/512"} {
+			"get/follower/512"} {
 			for round := range 3 {
 				r.Add(name, system, PerSecond, float64(1000*(i+1)+round))
 				r.Add(name, system, P50, float64(time.Millisecond)/float64(i+1))
 			}
 		}
-		r.Add("lag", system, P50, 2e5)
-		r.Add("large/5M", system, PerSecond, 1234)
+		r.Add("idle", system, CorePercent, 2)
 	}
 	for _, cache := range []string{"otter", "imdgo"} {
 		r.Add("queries/expiry/3", cache, Queries, 100)

@@ -6,7 +6,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"slices"
 	"sync"
 	"time"
 
@@ -44,25 +43,13 @@ type Result struct {
 	FirstErr  error
 }
 
-// Add starts sending requests to an instance.
+// Add adds an instance. It must be called before Run.
 func (c *Clients) Add(addr string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.instances = append(c.instances, &instance{addr: addr,
 		client: http.Client{Timeout: requestTimeout,
 			Transport: &http.Transport{MaxConnsPerHost: maxConns, MaxIdleConnsPerHost: maxConns}}})
-}
-
-// Remove stops sending requests to an instance, and waits for those in flight. During Run, at least one
-// instance must remain.
-func (c *Clients) Remove(addr string) {
-	c.mu.Lock()
-	i := slices.IndexFunc(c.instances, func(in *instance) bool { return in.addr == addr })
-	in := c.instances[i]
-	c.instances = slices.Delete(c.instances, i, i+1)
-	c.mu.Unlock()
-	in.inFlight.Wait()
-	in.client.CloseIdleConnections()
 }
 
 // Run sends rate requests per second until ctx is done, and waits for the responses.
@@ -74,8 +61,9 @@ func (c *Clients) Run(ctx context.Context, rate int, keys uint64) Result {
 			c.send(sent%writeEvery == 0, load.Key(rand.Uint64N(keys)))
 		}
 	}
-	for len(c.instances) > 0 {
-		c.Remove(c.instances[0].addr)
+	for _, in := range c.instances {
+		in.inFlight.Wait()
+		in.client.CloseIdleConnections()
 	}
 	return c.result
 }

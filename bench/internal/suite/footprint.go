@@ -7,6 +7,9 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
+// CaseIdle measures the CPU usage of an idle cluster.
+const CaseIdle = "idle"
+
 // settleTime is how long a new cluster takes to reach its steady state.
 const settleTime = 2 * time.Second
 
@@ -53,33 +56,4 @@ func sleep(ctx context.Context, d time.Duration) error {
 	case <-time.After(d):
 		return nil
 	}
-}
-
-// memory measures the memory growth per entry and node.
-func (r *Run) memory(ctx context.Context, c *cluster, round int) error {
-	leader, err := c.leader(ctx)
-	if err != nil {
-		return err
-	}
-	before, err := c.usage(ctx, true)
-	if err != nil {
-		return err
-	}
-	if err := c.fill(ctx, leader, 0, r.options.Entries); err != nil {
-		return err
-	}
-	if err := sleep(ctx, time.Second); err != nil { // the followers catch up
-		return err
-	}
-	after, err := c.usage(ctx, true)
-	if err != nil {
-		return err
-	}
-	storedEntries := float64(c.size) * float64(r.options.Entries)
-	heap := float64(after.Heap-before.Heap) / storedEntries
-	rss := float64(after.RSS-before.RSS) / storedEntries
-	r.report.Add(CaseMemory, c.system.Name, report.HeapBytes, heap)
-	r.report.Add(CaseMemory, c.system.Name, report.RSSBytes, rss)
-	r.progress("  %d  %-13s heap %.0f, resident %.0f bytes per entry and node", round+1, c.system.Name, heap, rss)
-	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os/exec"
 	"slices"
-	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -28,21 +27,11 @@ var productCases = []struct {
 	{"zipf/small", true, local.ProductArgs{Budget: local.Default}},
 	{"zipf/load", true, local.ProductArgs{Budget: local.Default, Call: local.LoadHit}},
 	{"zipf/full", false, local.ProductArgs{}},
-	{"zipf/pointers", false, local.ProductArgs{Values: local.Pointers}},
-	{"zipf/map", false, local.ProductArgs{Values: local.MappedStructs}},
-	{"zipf/strings", false, local.ProductArgs{Values: local.Strings}},
 	{"uniform/full", false, local.ProductArgs{Uniform: true}},
 	{"uniform/partial", false, local.ProductArgs{Uniform: true, Budget: local.Partial}},
-	{"uniform/uuid", false, local.ProductArgs{Uniform: true, Budget: local.Partial, Values: local.UUIDStructs}},
 	{"single/set", true, local.ProductArgs{Budget: local.Default, Call: local.Set}},
 	{"single/miss", true, local.ProductArgs{Call: local.LoadMiss}},
 }
-
-// caseCapacity counts the structs that fit into capacityMemory bytes.
-const (
-	caseCapacity   = "capacity"
-	capacityMemory = 256 << 20
-)
 
 // CaseHeap measures the memory per entry of an in-process cache.
 const CaseHeap = "heap"
@@ -64,9 +53,6 @@ func (r *Run) localStages() (stages []stage) {
 		if r.selected(c.name) {
 			stages = append(stages, stage{c.name, report.CallLabels[c.name], 1, r.productReads(c.name, c.args)})
 		}
-	}
-	if r.selected(caseCapacity) {
-		stages = append(stages, stage{caseCapacity, "structs that fit into 256 MiB", 1, r.capacity})
 	}
 	if r.selected(CaseHeap) {
 		stages = append(stages, stage{CaseHeap, "memory of an entry of 16 + 100 bytes in one process", 1, r.localHeap})
@@ -97,26 +83,6 @@ func (r *Run) productReads(name string, args local.ProductArgs) func(context.Con
 			return args
 		})
 	}
-}
-
-// capacity measures how many structs fit into each kind of cache, using a fresh process for each.
-func (r *Run) capacity(ctx context.Context, _ int) error {
-	for _, kind := range r.productCaches() {
-		p, err := r.startChild(kind, 0, (*exec.Cmd).Start)
-		if err != nil {
-			return err
-		}
-		args := local.CapacityArgs{Kind: baseName(kind), Memory: capacityMemory}
-		c, err := process.Call[local.Capacity](ctx, p, local.OpCapacity, args)
-		p.Kill()
-		if err != nil {
-			return err
-		}
-		r.report.Add(caseCapacity, kind, report.Entries, float64(c.Entries))
-		r.report.Add(caseCapacity, kind, report.LiveHeap, float64(c.Heap))
-		r.progress("  %-21s %d entries in %d MiB", kind, c.Entries, c.Heap>>20)
-	}
-	return nil
 }
 
 // localReads opens each kind of cache in its own process with the request op, and then measures
@@ -164,9 +130,6 @@ func (r *Run) localReads(ctx context.Context, workload string, kinds []string, o
 
 func (r *Run) localRead(ctx context.Context, workload string, c cacheProcess, n, round int) error {
 	args := local.ReadsArgs{Procs: n, For: r.options.Duration}
-	if workload == caseLocal { // many caches take turns, and their times vary little
-		args.For = min(args.For, 300*time.Millisecond)
-	}
 	reads, err := process.Call[local.Reads](ctx, c.Process, local.OpReads, args)
 	if err != nil {
 		return err

@@ -11,12 +11,6 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/system"
 )
 
-// OpSetMany runs with batchCallers callers, each writing batchSize entries per call.
-const (
-	batchSize    = 100
-	batchCallers = 16
-)
-
 // loadCase describes a workload whose callers run on the leader or on a follower.
 type loadCase struct {
 	op      system.Op
@@ -24,16 +18,10 @@ type loadCase struct {
 	callers int
 }
 
-// The locations of the callers.
-const (
-	onLeader   = "leader"
-	onFollower = "follower"
-)
-
 func (c loadCase) name() string {
-	where := onFollower
+	where := "follower"
 	if c.leader {
-		where = onLeader
+		where = "leader"
 	}
 	return fmt.Sprintf("%s/%s/%d", c.op, where, c.callers)
 }
@@ -44,14 +32,7 @@ var loadTitles = []struct {
 	title string
 }{
 	{system.OpSet, "writes"},
-	{system.OpSetTTL, "writes with a TTL"},
-	{system.OpSetMany, "writes in batches of 100"},
-	{system.OpInsert, "writes of new keys"},
-	{system.OpMiss, "misses of GetOrLoad"},
-	{system.OpInvalidate, "invalidations"},
 	{system.OpGet, "local reads"},
-	{system.OpRead, "linearizable reads"},
-	{system.OpMixed, "nine local reads per write"},
 }
 
 // loadStages returns one stage per selected load operation.
@@ -61,25 +42,16 @@ func (r *Run) loadStages() (stages []stage) {
 		if len(cases) == 0 {
 			continue
 		}
-		needsLoader := l.op == system.OpInsert || l.op == system.OpMiss || l.op == system.OpInvalidate
-		supports := func(s system.System, _ int) bool {
-			_, unsupported := s.Unsupported[l.op]
-			return !unsupported && (s.Loads || !needsLoader)
-		}
 		run := func(ctx context.Context, c *cluster, round int) error { return r.loadAll(ctx, c, cases, round) }
 		stages = append(stages, stage{string(l.op), l.title, r.options.Rounds,
-			r.eachSystem(workload{name: string(l.op), supports: supports, run: run})})
+			r.eachSystem(workload{name: string(l.op), supports: isClustered, run: run})})
 	}
 	return stages
 }
 
 func (r *Run) loadCases(op system.Op) (cases []loadCase) {
-	callers := r.options.Callers
-	if op == system.OpSetMany {
-		callers = []int{batchCallers}
-	}
 	for _, leader := range []bool{true, false} {
-		for _, n := range callers {
+		for _, n := range r.options.Callers {
 			if c := (loadCase{op, leader, n}); r.selected(c.name()) {
 				cases = append(cases, c)
 			}
@@ -120,7 +92,7 @@ func (r *Run) loadOne(ctx context.Context, c *cluster, lc loadCase, round int) e
 			at = (before + 1 + round%(c.size-1)) % c.size
 		}
 		m, err := r.measure(ctx, c, at, lc.name(),
-			load.Spec{Op: lc.op, Callers: lc.callers, Keys: r.options.Keys, Batch: batchSize})
+			load.Spec{Op: lc.op, Callers: lc.callers, Keys: r.options.Keys})
 		if err != nil {
 			return err
 		}
@@ -180,7 +152,7 @@ func (r *Run) measure(ctx context.Context, c *cluster, nodeIndex int, name strin
 func (r *Run) record(c *cluster, name string, m measurement, round int) {
 	label := c.system.Name
 	if m.Failed > 0 {
-		r.note("%s, %s, round %d: %d calls failed, %d entries succeeded; first error: %s",
+		r.note("%s, %s, round %d: %d calls failed, %d succeeded; first error: %s",
 			name, label, round+1, m.Failed, m.Ops, m.FirstFail)
 	}
 	if m.Missed > 0 {

@@ -29,11 +29,9 @@ type Options struct {
 	Rounds     int
 	Duration   time.Duration // duration of one measurement
 	Keys       uint64        // size of the key space
-	Entries    uint64        // entries in the memory measurements
+	Entries    uint64        // entries in the heap and service cases
 	Products   int           // entries in the zipf and uniform cases
-	Large      uint64        // entries in the large case; 0 skips it
 	Idle       time.Duration // how long an idle cluster is measured
-	Steady     time.Duration // how long elections are counted
 	Serve      time.Duration // how long a single instance of the HTTP service receives requests
 	Rate       int           // HTTP requests per second
 	OneProcess bool          // run all nodes of a cluster in one process
@@ -109,7 +107,7 @@ type workload struct {
 func (r *Run) eachSystem(w workload) func(context.Context, int) error {
 	return func(ctx context.Context, round int) error {
 		for _, s := range rotated(r.options.Systems, round) {
-			if !w.supports(s, round) || (s.Local && w.topology.size != 1) {
+			if !w.supports(s, round) {
 				continue
 			}
 			err := r.withCluster(ctx, s, w.topology, func(c *cluster) error { return w.run(ctx, c, round) })

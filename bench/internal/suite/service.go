@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/bench/internal/node"
@@ -37,13 +38,15 @@ func (r *Run) serviceWorkloads() (workloads []workload) {
 
 // service measures how a cache affects the requests of the process that embeds it.
 func (r *Run) service(ctx context.Context, c *cluster, name string, entries uint64, limit int64) error {
-	if err := r.fillInSteps(ctx, c, entries); err != nil {
+	if err := c.fill(ctx, 0, 0, entries); err != nil {
+		return err
+	}
+	addr, err := process.Call[string](ctx, c.process(0), node.OpServe, node.ServeArgs{MemoryLimit: limit})
+	if err != nil {
 		return err
 	}
 	var clients service.Clients
-	if _, err := c.serve(ctx, &clients, node.ServeArgs{MemoryLimit: limit}); err != nil {
-		return err
-	}
+	clients.Add(addr)
 	before, err := c.usage(ctx, false)
 	if err != nil {
 		return err
@@ -76,15 +79,6 @@ func (r *Run) service(ctx context.Context, c *cluster, name string, entries uint
 	return nil
 }
 
-// serve starts the HTTP service on a node, and adds it to clients.
-func (c *cluster) serve(ctx context.Context, clients *service.Clients, args node.ServeArgs) (string, error) {
-	addr, err := process.Call[string](ctx, c.process(args.Node), node.OpServe, args)
-	if err == nil {
-		clients.Add(addr)
-	}
-	return addr, err
-}
-
 // sendRequests sends HTTP requests until during returns. It adds the results to the report, and returns the number
 // of requests.
 func (r *Run) sendRequests(ctx context.Context, clients *service.Clients, name string, c *cluster, keys uint64,
@@ -107,8 +101,6 @@ func (r *Run) sendRequests(ctx context.Context, clients *service.Clients, name s
 	}
 	p99 := float64(quantile(result.Latencies, 0.99))
 	longest := float64(quantile(result.Latencies, 1))
-	r.report.Add(name, label, report.Requests, float64(len(result.Latencies)))
-	r.report.Add(name, label, report.Failed, float64(result.Failed))
 	r.report.Add(name, label, report.P50, float64(quantile(result.Latencies, 0.5)))
 	r.report.Add(name, label, report.P99, p99)
 	r.report.Add(name, label, report.Max, longest)
@@ -117,83 +109,19 @@ func (r *Run) sendRequests(ctx context.Context, clients *service.Clients, name s
 	return len(result.Latencies), nil
 }
 
-// The cases in which instances of the HTTP service are stopped.
-const (
-	caseRolling = "restart/rolling"
-	caseKill    = "restart/kill"
-)
-
-// rollingRestart performs a rolling restart under load, as docs/operating.md describes.
-func (r *Run) rollingRestart(ctx context.Context, c *cluster, _ int) error {
-	if err := c.fill(ctx, 0, 0, r.options.Keys); err != nil {
-		return err
-	}
-	var clients service.Clients
-	addrs := make([]string, c.size)
-	for i := range addrs {
-		var err error
-		addrs[i], err = c.serve(ctx, &clients, node.ServeArgs{Node: i})
-		if err != nil {
-			return err
-		}
-	}
-	_, err := r.sendRequests(ctx, &clients, caseRolling, c, r.options.Keys, func() error {
-		for i, addr := range addrs {
-			if err := sleep(ctx, r.options.Duration); err != nil {
-				return err
-			}
-			clients.Remove(addr)
-			if err := r.restart(ctx, c, i); err != nil {
-				return err
-			}
-			if _, err := c.serve(ctx, &clients, node.ServeArgs{Node: i}); err != nil {
-				return err
-			}
-		}
-		return sleep(ctx, r.options.Duration)
-	})
-	return err
+// quantile returns the q-quantile of latencies, which must not be empty.
+func quantile(latencies []time.Duration, q float64) time.Duration {
+	sorted := slices.Sorted(slices.Values(latencies))
+	return sorted[min(int(q*float64(len(sorted))), len(sorted)-1)]
 }
 
-// restart closes a node, and waits until it is ready in a new process.
-func (r *Run) restart(ctx context.Context, c *cluster, i int) error {
-	if err := c.closeNode(ctx, i); err != nil {
-		return err
+// abbreviate formats n with the suffix k or M, if that is exact.
+func abbreviate(n uint64) string {
+	switch {
+	case n%1_000_000 == 0:
+		return fmt.Sprintf("%dM", n/1_000_000)
+	case n%1000 == 0:
+		return fmt.Sprintf("%dk", n/1000)
 	}
-	c.process(i).Kill()
-	p, err := r.startProcess(c, i)
-	if err != nil {
-		return err
-	}
-	c.processes[i] = p
-	return c.open(ctx, i)
-}
-
-// killLeader kills the leader while the other instances serve. The leader gets no requests, because
-// they would fail with any cache.
-func (r *Run) killLeader(ctx context.Context, c *cluster, _ int) error {
-	if err := c.fill(ctx, 0, 0, r.options.Keys); err != nil {
-		return err
-	}
-	leader, err := c.leader(ctx)
-	if err != nil {
-		return err
-	}
-	var clients service.Clients
-	for i := 1; i < c.size; i++ {
-		if _, err := c.serve(ctx, &clients, node.ServeArgs{Node: (leader + i) % c.size}); err != nil {
-			return err
-		}
-	}
-	_, err = r.sendRequests(ctx, &clients, caseKill, c, r.options.Keys, func() error {
-		if err := sleep(ctx, r.options.Duration); err != nil {
-			return err
-		}
-		if now, err := c.leader(ctx); err != nil || now != leader {
-			return errors.Join(errors.New("leader changed before it was killed"), err)
-		}
-		c.process(leader).Kill()
-		return sleep(ctx, r.options.Duration)
-	})
-	return err
+	return fmt.Sprint(n)
 }

@@ -18,19 +18,6 @@ func TestFailoverTime(t *testing.T) {
 	}
 }
 
-func TestLagsOf(t *testing.T) {
-	var spans []node.Span
-	var seen []int64
-	for i := range int64(110) { // the first ten writes are skipped as warm-up
-		spans = append(spans, node.Span{Start: i * 1000, End: i*1000 + 100})
-		seen = append(seen, i*1000+100+max(i-9, 0)) // lags of 1 to 100 ns
-	}
-	seen[109] = spans[109].End - 50 // seen before the write returned, so its lag is 0
-	if got, want := lagsOf(spans, seen), (lags{p50: 50, p99: 99, max: 99}); got != want {
-		t.Errorf("lagsOf() = %+v, want %+v", got, want)
-	}
-}
-
 func TestRotated(t *testing.T) {
 	list := []string{"a", "b", "c"}
 	for round, want := range []string{"abc", "bca", "cab", "abc"} {
@@ -41,9 +28,9 @@ func TestRotated(t *testing.T) {
 }
 
 func TestCaseSelection(t *testing.T) {
-	r := &Run{options: Options{Cases: []string{"set/leader", "lag"}, Callers: []int{1, 512}}}
+	r := &Run{options: Options{Cases: []string{"set/leader", "idle"}, Callers: []int{1, 512}}}
 	var names []string
-	for _, op := range []system.Op{system.OpSet, system.OpSetTTL} {
+	for _, op := range []system.Op{system.OpSet, system.OpGet} {
 		for _, c := range r.loadCases(op) {
 			names = append(names, c.name())
 		}
@@ -51,7 +38,7 @@ func TestCaseSelection(t *testing.T) {
 	if want := []string{"set/leader/1", "set/leader/512"}; !slices.Equal(names, want) {
 		t.Errorf("selected cases = %q, want %q", names, want)
 	}
-	if !r.selected("lag") || r.selected("large") {
-		t.Error("want lag selected, and large not")
+	if !r.selected("idle") || r.selected("heap") {
+		t.Error("want idle selected, and heap not")
 	}
 }

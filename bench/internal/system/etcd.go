@@ -108,15 +108,7 @@ func (n *etcdNode) SetMany(ctx context.Context, _ int, keys []string, value []by
 }
 
 func (n *etcdNode) Get(ctx context.Context, _ int, key string) ([]byte, error) {
-	return n.get(ctx, key, clientv3.WithSerializable())
-}
-
-func (n *etcdNode) Read(ctx context.Context, _ int, key string) ([]byte, error) {
-	return n.get(ctx, key)
-}
-
-func (n *etcdNode) get(ctx context.Context, key string, opts ...clientv3.OpOption) ([]byte, error) {
-	r, err := n.client.Get(ctx, key, opts...)
+	r, err := n.client.Get(ctx, key, clientv3.WithSerializable())
 	if err != nil || len(r.Kvs) == 0 {
 		return nil, err
 	}

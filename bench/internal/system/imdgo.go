@@ -14,8 +14,8 @@ import (
 var imdgoSystem = System{
 	Name: "imdgo", Title: "imdgo", Ports: 1, Open: openImdgo, Module: "github.com/inelpandzic/imdgo",
 	SkipReason:      neverSkip,
-	FailoverTimeout: 4 * time.Second, Loads: true,
-	Description: "in memory; a Set returns when a quorum has stored it and the caller's node has applied it",
+	FailoverTimeout: 4 * time.Second,
+	Description:     "in memory; a Set returns when a quorum has stored it and the caller's node has applied it",
 }
 
 type imdgoNode struct {
@@ -28,10 +28,7 @@ func openImdgo(p NodeConfig) (Node, error) { return openImdgoWith(p, imdgo.WithI
 
 func openImdgoWith(p NodeConfig, opts ...imdgo.Option) (Node, error) {
 	var members []string
-	// List only the voters. Seeds poll each other until they have bootstrapped a cluster, and thirty of
-	// them would overload one machine.
-	const voters = 5
-	for _, addrs := range p.Addrs[:min(voters, len(p.Addrs))] {
+	for _, addrs := range p.Addrs {
 		members = append(members, addrs[0])
 	}
 	errorsOnly := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
@@ -53,12 +50,6 @@ func (n *imdgoNode) IsLeader(context.Context) (bool, error) {
 	return n.cache.Stats().Role == monitor.RoleLeader, nil
 }
 
-// Entries returns the number of entries on this node, including expired ones.
-func (n *imdgoNode) Entries() int { return n.cache.Stats().Entries }
-
-// Term returns the current Raft term.
-func (n *imdgoNode) Term() uint64 { return n.cache.Stats().Term }
-
 func (n *imdgoNode) Set(ctx context.Context, _ int, key string, value []byte, ttl time.Duration) error {
 	if ttl == 0 {
 		return n.entries.Set(ctx, key, value)
@@ -77,32 +68,6 @@ func (n *imdgoNode) SetMany(ctx context.Context, _ int, keys []string, value []b
 func (n *imdgoNode) Get(_ context.Context, _ int, key string) ([]byte, error) {
 	value, _ := n.entries.Get(key)
 	return value, nil
-}
-
-func (n *imdgoNode) GetOrLoad(ctx context.Context, key string, value []byte) ([]byte, error) {
-	return n.entries.GetOrLoad(ctx, key, func(context.Context, string) ([]byte, error) { return value, nil })
-}
-
-func (n *imdgoNode) Invalidate(ctx context.Context, key string) error {
-	return n.entries.Invalidate(ctx, key)
-}
-
-func (n *imdgoNode) Read(ctx context.Context, _ int, key string) ([]byte, error) {
-	e, err := n.entries.GetEntry(ctx, key, imdgo.Linearizable)
-	if errors.Is(err, imdgo.ErrNotFound) {
-		return nil, nil
-	}
-	return e.Value, err
-}
-
-// Watch calls check immediately and after each change of key, until check returns false.
-func (n *imdgoNode) Watch(ctx context.Context, key string, check func() bool) error {
-	for _, err := range n.entries.Watch(ctx, key) {
-		if err != nil || !check() {
-			return err
-		}
-	}
-	return nil
 }
 
 func (n *imdgoNode) Close() error { return n.cache.Close() }

@@ -17,7 +17,6 @@ import (
 var natsSystem = System{
 	Name: "nats", Title: "NATS KV", Ports: 1, Open: openNATS, Module: "github.com/nats-io/nats-server/v2",
 	SkipReason: neverSkip, FailoverTimeout: 12 * time.Second,
-	Unsupported: map[Op]string{OpRead: "JetStream's reads are not linearizable"},
 	Description: "embedded servers, JetStream KV bucket, R3, memory storage, history 1, in-process connections (one " +
 		"for 64 callers), direct gets; a TTL is the message's; a batch is published asynchronously",
 }
@@ -209,8 +208,6 @@ func (n *natsNode) Get(ctx context.Context, caller int, key string) ([]byte, err
 	}
 	return e.Value(), nil
 }
-
-func (n *natsNode) Read(context.Context, int, string) ([]byte, error) { return nil, ErrUnsupported }
 
 func (n *natsNode) Close() error {
 	for _, c := range n.conns {

@@ -48,8 +48,6 @@ func (n *otterNode) Get(_ context.Context, _ int, key string) ([]byte, error) {
 	return value, nil
 }
 
-func (n *otterNode) Read(context.Context, int, string) ([]byte, error) { return nil, ErrUnsupported }
-
 func (n *otterNode) Close() error {
 	n.cache.StopAllGoroutines()
 	return nil

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -21,7 +20,6 @@ const redisServer = "redis-server"
 var redisSystem = System{
 	Name: "redis", Title: "Redis", Ports: 1, Open: openRedis(false), Module: "github.com/redis/go-redis/v9",
 	SkipReason: redisSkipReason, HasSubprocesses: true,
-	Unsupported: map[Op]string{OpRead: "Redis has no linearizable reads"},
 	Description: "a primary and two replicas, nothing on disk, go-redis over loopback, a connection per caller; SET " +
 		"returns when the primary has it; all writes go to the primary, local reads to the " +
 		"caller's own server; a batch is one pipeline",
@@ -30,14 +28,12 @@ var redisSystem = System{
 var redisWaitSystem = System{
 	Name: "redis-wait", Title: "Redis WAIT 1", Ports: 1, Open: openRedis(true), Module: "github.com/redis/go-redis/v9",
 	SkipReason: redisSkipReason, HasSubprocesses: true,
-	Unsupported: map[Op]string{OpRead: "Redis has no linearizable reads", OpGet: "as redis", OpMixed: "as redis"},
 	Description: "as redis, with SET and WAIT 1 in one round trip: it returns when one replica has it, too",
 }
 
 var redisPipelinedSystem = System{
 	Name: "redis-pipelined", Title: "Redis, pipelined", Ports: 1, Open: openRedisPipelined,
 	Module: "github.com/redis/go-redis/v9", SkipReason: redisSkipReason, HasSubprocesses: true,
-	Unsupported: map[Op]string{OpRead: "Redis has no linearizable reads", OpSetMany: "as redis"},
 	Description: "as redis, with the automatic pipelining of go-redis; it waits for no replica, " +
 		"because go-redis does not pipeline WAIT",
 }
@@ -82,14 +78,13 @@ func openRedis(wait bool) func(NodeConfig) (Node, error) {
 	return func(p NodeConfig) (Node, error) { return startRedis(p, wait) }
 }
 
-func startRedis(p NodeConfig, wait bool, extraArgs ...string) (Node, error) {
+func startRedis(p NodeConfig, wait bool) (Node, error) {
 	host, port, err := splitPort(p.OwnAddrs()[0])
 	if err != nil {
 		return nil, err
 	}
 	args := []string{"--bind", host, "--port", strconv.Itoa(port), "--dir", p.Dir, "--save", "", "--appendonly", "no",
 		"--daemonize", "no", "--repl-diskless-sync-delay", "0", "--loglevel", "warning"}
-	args = append(args, extraArgs...)
 	if p.Index != 0 {
 		args = append(args, "--replicaof", strings.Replace(p.Addrs[0][0], ":", " ", 1))
 	}
@@ -194,13 +189,6 @@ func (n *redisNode) Get(ctx context.Context, _ int, key string) ([]byte, error) 
 		return nil, nil
 	}
 	return value, err
-}
-
-func (n *redisNode) Read(context.Context, int, string) ([]byte, error) { return nil, ErrUnsupported }
-
-// hasLine reports whether the output of INFO contains line, which must not contain spaces.
-func hasLine(text, line string) bool {
-	return slices.Contains(strings.Fields(text), line)
 }
 
 // ExternalUsage returns the usage that the server reports in INFO. Its CPU time comes from getrusage.

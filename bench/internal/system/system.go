@@ -4,7 +4,6 @@ package system
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -25,24 +24,11 @@ type Node interface {
 	SetMany(ctx context.Context, caller int, keys []string, value []byte, ttl time.Duration) error
 	// Get performs the cheapest read on this node, which may be stale. It returns nil if there is no entry.
 	Get(ctx context.Context, caller int, key string) ([]byte, error)
-	// Read performs a linearizable read, or returns [ErrUnsupported].
-	Read(ctx context.Context, caller int, key string) ([]byte, error)
 	// ExternalUsage returns the usage of the node's subprocesses.
 	ExternalUsage(ctx context.Context) (process.Usage, error)
 	// Close stops the node and its subprocesses.
 	Close() error
 }
-
-// Loader is a [Node] that loads missing values.
-type Loader interface {
-	// GetOrLoad returns the value under key, and stores value if there is none.
-	GetOrLoad(ctx context.Context, key string, value []byte) ([]byte, error)
-	// Invalidate removes the value under key from all nodes.
-	Invalidate(ctx context.Context, key string) error
-}
-
-// ErrUnsupported is returned for an operation that a system does not support.
-var ErrUnsupported = errors.New("operation not supported")
 
 // NodeConfig describes a node's position in its cluster.
 type NodeConfig struct {
@@ -64,23 +50,14 @@ type System struct {
 	Module string
 	// SkipReason returns why the system cannot run on this machine, or "" if it can.
 	SkipReason func() string
-	// Unsupported maps each operation that is skipped to the reason: either the system lacks it, or the result
-	// would be the same as that of another system.
-	Unsupported map[Op]string
 	// FailoverTimeout is the longest that writes may stall after the leader is lost. Zero means that the
 	// system has no failover.
 	FailoverTimeout time.Duration
 	// HasSubprocesses reports whether a node starts processes that it must stop.
 	HasSubprocesses bool
-	// Loads reports whether its nodes implement [Loader].
-	Loads bool
-	// Partitioned systems divide the entries among the nodes.
-	Partitioned bool
 	// Local systems are in-process caches without clustering. They run only in the single-instance HTTP service
 	// cases.
 	Local bool
-	// Extra systems run only if -systems lists them. The same applies to Partitioned systems.
-	Extra bool
 	// Description explains how the system is configured.
 	Description string
 }
@@ -90,22 +67,13 @@ type Op string
 
 // The operations.
 const (
-	OpSet     Op = "set"     // a write without a TTL
-	OpSetTTL  Op = "set-ttl" // a write with a TTL
-	OpSetMany Op = "set-100" // a batch of 100 writes
-	OpInsert  Op = "insert"  // a write of a new key, which is what a miss stores
-	OpMiss    Op = "miss"    // a GetOrLoad of a new key, whose load function returns immediately
-	OpGet     Op = "get"     // a local read
-	OpRead    Op = "read"    // a linearizable read
-	OpMixed   Op = "mixed"   // nine local reads per write
-
-	OpInvalidate Op = "invalidate" // an invalidation of one key
+	OpSet Op = "set" // a write without a TTL
+	OpGet Op = "get" // a local read
 )
 
 // All lists the systems, imdgo first.
-var All = []System{imdgoSystem, imdgoSecretSystem, imdgoTLSSystem, imdgoScrapedSystem, natsSystem, etcdSystem,
-	redisSystem, redisWaitSystem, redisPipelinedSystem, otterSystem, imdgoPartitionedSystem, olricSystem,
-	redisClusterSystem}
+var All = []System{imdgoSystem, imdgoSecretSystem, imdgoTLSSystem, natsSystem, etcdSystem,
+	redisSystem, redisWaitSystem, redisPipelinedSystem, otterSystem}
 
 // Find returns the system with the given name.
 func Find(name string) (System, bool) {
@@ -116,13 +84,11 @@ func Find(name string) (System, bool) {
 	return All[i], true
 }
 
-// Names returns the comma-separated names of all systems, or of only the default ones.
-func Names(all bool) string {
+// Names returns the comma-separated names of all systems.
+func Names() string {
 	var names []string
 	for _, s := range All {
-		if all || (!s.Partitioned && !s.Extra) {
-			names = append(names, s.Name)
-		}
+		names = append(names, s.Name)
 	}
 	return strings.Join(names, ",")
 }

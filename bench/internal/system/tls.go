@@ -15,7 +15,6 @@ import (
 var imdgoTLSSystem = System{
 	Name: "imdgo-tls", Title: "imdgo with TLS", Ports: 1, Open: openImdgoTLS, Module: "github.com/inelpandzic/imdgo",
 	SkipReason:  neverSkip,
-	Unsupported: map[Op]string{OpGet: "as imdgo", OpMixed: "as imdgo"},
 	Description: "as imdgo, with WithTLS: TLS 1.3, and a certificate on each side",
 }
 
@@ -25,8 +24,6 @@ var imdgoSecretSystem = System{
 	Open: func(p NodeConfig) (Node, error) {
 		return openImdgoWith(p, imdgo.WithSecret("this secret is in the source, so it protects nothing"))
 	},
-	Unsupported: map[Op]string{OpGet: "as imdgo", OpMixed: "as imdgo"},
-	Extra:       true,
 	Description: "as imdgo, with WithSecret: TLS 1.3, and certificates that the nodes derive from the secret",
 }
 
