@@ -4,7 +4,6 @@ import (
 	"errors"
 	"net/netip"
 	"os"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -50,10 +49,4 @@ func openDevice(addr netip.Addr) (*os.File, error) {
 		set(socket, name, unix.SIOCSIFFLAGS, flags(unix.IFF_UP|unix.IFF_RUNNING)),
 		set(socket, "lo", unix.SIOCSIFFLAGS, flags(unix.IFF_UP|unix.IFF_RUNNING)))
 	return os.NewFile(uintptr(fd), "tun"), err
-}
-
-// preciseSleep sleeps in the kernel, which is more precise than Go's timers. A signal interrupts it.
-func preciseSleep(d time.Duration) {
-	t := unix.NsecToTimespec(d.Nanoseconds())
-	_ = unix.Nanosleep(&t, nil)
 }

@@ -11,7 +11,6 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
-	"slices"
 	"sync"
 	"time"
 )
@@ -22,22 +21,9 @@ const mtu = 16 << 10
 // A Network connects child processes. All their packets pass through this process, which can drop or delay
 // them, and forge TCP resets. The zero value is an empty network.
 type Network struct {
-	mu          sync.Mutex // guards the fields below
-	ports       map[netip.Addr]*port
-	links       map[link]*Condition
-	shortDelays chan delayedPacket // packets with a delay below timerResolution
-	closed      chan struct{}      // closed by Close
-}
-
-// timerResolution is how late Go's timers can fire in an idle process. Shorter delays use preciseSleep
-// instead.
-const timerResolution = time.Millisecond
-
-// delayedPacket is a packet that is held until it is due.
-type delayedPacket struct {
-	packet []byte
-	target *port
-	due    time.Time
+	mu    sync.Mutex // guards the fields below
+	ports map[netip.Addr]*port
+	links map[link]*Condition
 }
 
 // link is one direction between two addresses.
@@ -85,9 +71,6 @@ func (n *Network) attach(addr netip.Addr) (*port, error) {
 	}
 	if n.ports == nil {
 		n.ports = map[netip.Addr]*port{}
-		n.shortDelays = make(chan delayedPacket, 4096)
-		n.closed = make(chan struct{})
-		go n.deliver()
 	}
 	p := &port{run: make(chan func())}
 	opened := make(chan error)
@@ -145,34 +128,12 @@ func (n *Network) route(from, to netip.Addr, packet []byte) {
 			return
 		}
 	}
-	if c.Delay > 0 && c.Delay < timerResolution {
-		select {
-		case n.shortDelays <- delayedPacket{slices.Clone(packet), target, time.Now().Add(c.Delay)}:
-		case <-n.closed:
-		}
-		return
-	}
 	if c.Delay > 0 { // delayed packets may be slightly reordered
 		packet = append([]byte(nil), packet...)
 		time.AfterFunc(c.Delay, func() { _, _ = target.device.Write(packet) })
 		return
 	}
 	_, _ = target.device.Write(packet) // if the queue is full, the packet is lost
-}
-
-// deliver delivers the packets with a short delay, in order.
-func (n *Network) deliver() {
-	for {
-		select {
-		case d := <-n.shortDelays:
-			for time.Until(d.due) > 0 {
-				preciseSleep(time.Until(d.due))
-			}
-			_, _ = d.target.device.Write(d.packet) // if the queue is full, the packet is lost
-		case <-n.closed:
-			return
-		}
-	}
 }
 
 // Update calls f to modify the condition of the link from one address to another.
@@ -244,9 +205,6 @@ func checksum(sum uint32, b []byte) uint16 {
 func (n *Network) Close() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.closed != nil {
-		close(n.closed)
-	}
 	var errs []error
 	for _, p := range n.ports {
 		close(p.run)
