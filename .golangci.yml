@@ -63,6 +63,7 @@ linters:
           deny:
             - pkg: github.com/inelpandzic/imdgo/admin
             - pkg: github.com/inelpandzic/imdgo/imdgotest
+            - pkg: github.com/inelpandzic/imdgo/internal/subprocess
             - pkg: github.com/inelpandzic/imdgo/internal/testutil
         root:
           files: [&engine "${config-path}/{eviction,forward,fsm,internal,monitor,snapshot}/**"]

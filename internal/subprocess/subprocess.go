@@ -1,17 +1,19 @@
-// Package subprocess re-executes the current program in child processes that exit with their parent. The
-// demo, the tests and the chaos harness use it to start nodes.
+// Package subprocess runs the nodes of a cluster as child processes, and calls them with net/rpc over their standard
+// input and output. The demo, the tests, the chaos harness and the benchmarks use it.
 package subprocess
 
 import (
-	"io"
-	"net/rpc"
+	"fmt"
+	"math/rand/v2"
+	"net"
 	"os"
 	"os/exec"
 	"strings"
 	"sync"
 )
 
-// Command returns a command that runs the current executable, with env added to the environment.
+// Command returns a command that runs the current executable, with env added to the environment. The child
+// exits with its parent.
 func Command(env []string, args ...string) *exec.Cmd {
 	program, err := os.Executable()
 	cmd := exec.Command(program, args...)
@@ -23,33 +25,34 @@ func Command(env []string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Connect starts a child and returns a net/rpc client on its standard input and output. The start function
-// is usually cmd.Start.
-func Connect(cmd *exec.Cmd, start func() error) (*rpc.Client, error) {
-	in, err := cmd.StdinPipe()
-	if err != nil {
-		return nil, err
-	}
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return nil, err
-	}
-	if err := start(); err != nil {
-		return nil, err
-	}
-	return rpc.NewClient(struct {
-		io.Reader
-		io.WriteCloser
-	}{out, in}), nil
-}
+// usedAddrs holds the addresses that FreeAddrs has tried.
+var usedAddrs sync.Map
 
-// Kill kills a child, as with SIGKILL, and waits for it to exit.
-func Kill(cmd *exec.Cmd) {
-	if cmd == nil || cmd.Process == nil {
-		return // never started
+// FreeAddrs returns n loopback addresses with free ports, none of which it has returned before. The ports are below
+// the ephemeral range, which starts at 32768, so that no outgoing connection takes one while its process restarts.
+func FreeAddrs(n int) ([]string, error) {
+	var addrs []string
+	var lastErr error
+	for tries := 0; len(addrs) < n; tries++ {
+		if tries == 100*n {
+			return nil, fmt.Errorf("finding %d free ports: %w", n, lastErr)
+		}
+		addr := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(20_000))
+		_, used := usedAddrs.LoadOrStore(addr, true)
+		if used {
+			continue
+		}
+		listener, err := net.Listen("tcp", addr)
+		if err != nil {
+			lastErr = err
+			continue
+		}
+		if err := listener.Close(); err != nil {
+			return nil, err
+		}
+		addrs = append(addrs, addr)
 	}
-	_ = cmd.Process.Kill() // fails only if the process has already exited
-	_ = cmd.Wait()         // the error only reports the signal
+	return addrs, nil
 }
 
 // Output collects a child's output. It is safe for concurrent use.

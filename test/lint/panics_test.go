@@ -16,9 +16,11 @@ import (
 // package panics starts all goroutines, and every lock is released by a deferred call.
 func TestPanicsStayInside(t *testing.T) {
 	testtier.Standard(t)
+	// The library imports neither of the last two; depguard enforces that.
+	exempt := []string{"internal/panics", "internal/subprocess", "internal/testutil/testca"}
 	_, ours := listPackages(t)
 	for dir, p := range ours {
-		if !isLibrary(dir) || dir == "internal/testutil/testca" || dir == "internal/panics" {
+		if !isLibrary(dir) || slices.Contains(exempt, dir) {
 			continue
 		}
 		fset, files := parsePackage(t, p)

@@ -1,13 +1,10 @@
 package process
 
 import (
-	"errors"
+	"context"
 	"fmt"
-	"math/rand/v2"
 	"net"
-	"net/rpc"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -32,7 +29,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(nodeEnv) == "" {
 		os.Exit(m.Run())
 	}
-	if err := runNode(); err != nil {
+	if err := subprocess.Serve(context.Background(), new(Node)); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
@@ -53,11 +50,9 @@ type cluster struct {
 type process struct {
 	cluster *cluster
 	addr    string
-	name    string // optional alias of addr
-	cmd     *exec.Cmd
-	node    *rpc.Client
+	name    string              // optional alias of addr
+	child   *subprocess.Process // the latest; nil until the first start
 	log     subprocess.Output
-	running bool
 }
 
 // forEachVariant runs test with and without TLS, and with and without data directories.
@@ -85,7 +80,7 @@ func forEachVariant(t *testing.T, test func(*cluster)) {
 // stop kills all processes and prints their logs if the test has failed.
 func (c *cluster) stop() {
 	for _, p := range c.members {
-		if p.running {
+		if p.child != nil {
 			p.kill()
 		}
 		if c.t.Failed() {
@@ -97,14 +92,16 @@ func (c *cluster) stop() {
 // add adds n nodes without starting them. The nodes of the first call are the seeds.
 func (c *cluster) add(n int) (added []*process) {
 	c.t.Helper()
-	for range n {
-		added = append(added, &process{cluster: c, addr: freeAddr(c.t)})
+	addrs, err := subprocess.FreeAddrs(n)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	for _, addr := range addrs {
+		added = append(added, &process{cluster: c, addr: addr})
 	}
 	c.members = append(c.members, added...)
 	if len(c.settings.Members) == 0 {
-		for _, p := range added {
-			c.settings.Members = append(c.settings.Members, p.addr)
-		}
+		c.settings.Members = addrs
 	}
 	return added
 }
@@ -142,13 +139,13 @@ func (p *process) start() {
 func (p *process) launch() error {
 	t := p.cluster.t
 	t.Helper()
-	p.cmd = subprocess.Command([]string{nodeEnv + "=1", "GORACE=atexit_sleep_ms=0"})
-	p.cmd.Stderr = &p.log
-	var err error
-	if p.node, err = subprocess.Connect(p.cmd, p.cmd.Start); err != nil {
+	cmd := subprocess.Command([]string{nodeEnv + "=1", "GORACE=atexit_sleep_ms=0"})
+	cmd.Stderr = &p.log
+	child, err := subprocess.Start(cmd)
+	if err != nil {
 		t.Fatal(err)
 	}
-	p.running = true
+	p.child = child
 	s := p.cluster.settings
 	s.Bind, s.Advertise = p.addr, p.name
 	if p.cluster.disk {
@@ -158,10 +155,7 @@ func (p *process) launch() error {
 }
 
 // kill kills the process, as kill -9 does.
-func (p *process) kill() {
-	p.running = false
-	subprocess.Kill(p.cmd)
-}
+func (p *process) kill() { p.child.Kill() }
 
 // close closes the node and then kills its process.
 func (p *process) close() {
@@ -179,16 +173,9 @@ func (p *process) call(method string, arg, result any) {
 }
 
 func (p *process) try(method string, arg, result any) error {
-	if result == nil {
-		result = new(int)
-	}
-	call := p.node.Go("Node."+method, arg, result, make(chan *rpc.Call, 1))
-	select {
-	case <-call.Done:
-		return call.Error
-	case <-time.After(waitTimeout + 10*time.Second):
-		return errors.New("RPC timed out")
-	}
+	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout+10*time.Second)
+	defer cancel()
+	return p.child.Call(ctx, method, arg, result)
 }
 
 func (p *process) get(key string) (value string) {
@@ -268,28 +255,6 @@ func (c *cluster) checkCounters(p *process) {
 	if total != int(c.increments.Load()) {
 		c.t.Errorf("the counters have a total of %d after %d calls", total, c.increments.Load())
 	}
-}
-
-// usedAddrs holds the addresses that freeAddr has returned.
-var usedAddrs sync.Map
-
-// freeAddr returns a loopback address with a free port that no other node in this package has used. The
-// port is below the ephemeral range, which starts at 32768, so no outgoing connection can take it while a
-// killed process restarts.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for range 100 {
-		addr := fmt.Sprintf("127.0.0.1:%d", 10_000+rand.IntN(5_000)) // other packages use higher ports
-		if _, given := usedAddrs.LoadOrStore(addr, true); given {
-			continue
-		}
-		if l, err := net.Listen("tcp", addr); err == nil {
-			_ = l.Close()
-			return addr
-		}
-	}
-	t.Fatal("found no free port")
-	return ""
 }
 
 func listen(t *testing.T, addr string) net.Listener {

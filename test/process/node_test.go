@@ -5,8 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"io"
-	"net/rpc"
 	"os"
 	"path/filepath"
 	"time"
@@ -47,28 +45,6 @@ type Entry struct {
 type Stats struct {
 	ID, Leader, Role, Missing string
 	Entries                   int
-}
-
-// runNode serves the parent until standard input is closed.
-func runNode() error {
-	server := rpc.NewServer()
-	if err := server.Register(new(Node)); err != nil {
-		return err
-	}
-	server.ServeConn(stdio{os.Stdout})
-	return nil
-}
-
-// stdio is the connection to the parent.
-type stdio struct{ io.WriteCloser }
-
-// Read exits the process when standard input is closed, which means that the parent has exited.
-func (stdio) Read(p []byte) (int, error) {
-	n, err := os.Stdin.Read(p)
-	if err != nil {
-		os.Exit(0)
-	}
-	return n, nil
 }
 
 // Start starts the cache.

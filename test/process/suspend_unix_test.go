@@ -13,7 +13,7 @@ func suspend(t *testing.T, nodes []*process, d time.Duration) {
 	t.Helper()
 	for _, signal := range []syscall.Signal{syscall.SIGSTOP, syscall.SIGCONT} {
 		for _, p := range nodes {
-			if err := p.cmd.Process.Signal(signal); err != nil {
+			if err := p.child.Cmd.Process.Signal(signal); err != nil {
 				t.Fatal(err)
 			}
 		}

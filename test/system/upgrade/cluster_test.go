@@ -1,10 +1,8 @@
 package upgrade
 
 import (
+	"context"
 	"fmt"
-	"math/rand/v2"
-	"net"
-	"net/rpc"
 	"os/exec"
 	"regexp"
 	"slices"
@@ -40,26 +38,8 @@ type cluster struct {
 // node is an address and a data directory, which outlive the node's processes.
 type node struct {
 	addr, dir string
-	cmd       *exec.Cmd
-	client    atomic.Pointer[rpc.Client]
-	serving   atomic.Pointer[rpc.Client] // client, from when its process is ready until it is told to stop
-}
-
-// lastPort is below the ephemeral range, because an outgoing connection could otherwise take the port of a
-// restarting node.
-var lastPort = func() *atomic.Int32 {
-	var port atomic.Int32
-	port.Store(12000 + rand.Int32N(8000))
-	return &port
-}()
-
-func freeAddress() string {
-	for {
-		addr := fmt.Sprint("127.0.0.1:", lastPort.Add(1))
-		if l, err := net.Listen("tcp", addr); err == nil && l.Close() == nil {
-			return addr
-		}
-	}
+	process   atomic.Pointer[subprocess.Process]
+	serving   atomic.Pointer[subprocess.Process] // process, from when it is ready until it is told to stop
 }
 
 // forbiddenEvents matches the events that no deployment may cause.
@@ -72,8 +52,10 @@ var raftLogLines = regexp.MustCompile(`.*logger=imdgo.raft .*\n`)
 // newCluster returns a cluster whose nodes are not started yet.
 func newCluster(t *testing.T, nodes int, onDisk bool) *cluster {
 	c := &cluster{t: t}
-	for range nodes {
-		n := &node{addr: freeAddress()}
+	addrs, err := subprocess.FreeAddrs(nodes)
+	must(t, err)
+	for _, addr := range addrs {
+		n := &node{addr: addr}
 		if c.nodes = append(c.nodes, n); onDisk {
 			n.dir = t.TempDir()
 		}
@@ -103,11 +85,11 @@ func (c *cluster) start(r release, nodes ...*node) {
 	}
 	for _, n := range nodes {
 		fmt.Fprintf(&c.log, "--- %s starts with the release %s\n", n.addr, r.name)
-		n.cmd = exec.Command(program, "-addr", n.addr, "-members", strings.Join(members, ","), "-dir", n.dir)
-		n.cmd.Stderr = &c.log
-		client, err := subprocess.Connect(n.cmd, n.cmd.Start) // the node exits when its input closes
+		cmd := exec.Command(program, "-addr", n.addr, "-members", strings.Join(members, ","), "-dir", n.dir)
+		cmd.Stderr = &c.log
+		p, err := subprocess.Start(cmd) // the node exits when its input closes
 		must(c.t, err)
-		n.client.Store(client)
+		n.process.Store(p)
 	}
 }
 
@@ -117,7 +99,7 @@ func (c *cluster) run(r release, nodes ...*node) {
 	c.start(r, nodes...)
 	for _, n := range nodes {
 		must(c.t, n.call("Ready", waitTimeout))
-		n.serving.Store(n.client.Load())
+		n.serving.Store(n.process.Load())
 	}
 }
 
@@ -139,7 +121,7 @@ func (c *cluster) replace(r release, nodes ...*node) {
 }
 
 func (n *node) call(method string, argument any) error {
-	if err := n.client.Load().Call("Node."+method, argument, nil); err != nil {
+	if err := n.process.Load().Call(context.Background(), method, argument, nil); err != nil {
 		return fmt.Errorf("%s on %s: %w", method, n.addr, err)
 	}
 	return nil
@@ -147,8 +129,9 @@ func (n *node) call(method string, argument any) error {
 
 func (n *node) kill() {
 	n.serving.Store(nil)
-	subprocess.Kill(n.cmd)
-	n.cmd = nil
+	if p := n.process.Load(); p != nil {
+		p.Kill()
+	}
 }
 
 // is is like errors.Is for errors from net/rpc, which transmits only their text.

@@ -5,9 +5,10 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os/exec"
 	"sync"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 // restartDelay is how long a killed process stays down, so that the user can watch the cluster run without
@@ -19,7 +20,7 @@ const stopTimeout = 10 * time.Second
 
 // RunConsole runs a cluster of three processes, and serves their consoles, until ctx is done.
 func RunConsole(ctx context.Context, out io.Writer) error {
-	loopback, err := freeAddrs(len(shopMembers))
+	loopback, err := subprocess.FreeAddrs(len(shopMembers))
 	if err != nil {
 		return err
 	}
@@ -51,7 +52,7 @@ func consoleAddrs() ([]string, error) {
 	for _, addr := range addrs {
 		listener, err := net.Listen("tcp", addr)
 		if err != nil {
-			return freeAddrs(len(addrs))
+			return subprocess.FreeAddrs(len(addrs))
 		}
 		_ = listener.Close()
 	}
@@ -77,40 +78,24 @@ func awaitListener(ctx context.Context, addr string) error {
 
 // supervise runs a process, and restarts it whenever it exits, until ctx is done.
 func supervise(ctx context.Context, out io.Writer, args []string) {
-	var err error
-	for err == nil {
-		var cmd *exec.Cmd
-		cmd, err = childCommand(args)
+	for {
+		p, err := subprocess.Start(childCommand(args))
 		if err != nil {
-			break
-		}
-		var in io.WriteCloser
-		in, err = cmd.StdinPipe()
-		if err != nil {
-			break
-		}
-		err = cmd.Start()
-		if err != nil {
-			break
-		}
-		fmt.Fprintf(out, "%s is process %d, with a console at http://%s\n", args[1], cmd.Process.Pid, args[2])
-		done := make(chan error, 1)
-		go func() { done <- cmd.Wait() }()
-		select {
-		case <-ctx.Done():
-			_ = in.Close() // makes the process exit
-			kill := time.AfterFunc(stopTimeout, func() { _ = cmd.Process.Kill() })
-			<-done
-			kill.Stop()
+			fmt.Fprintf(out, "%s cannot start: %v\n", args[1], err)
 			return
-		case reason := <-done:
-			fmt.Fprintf(out, "%s exited (%v). It restarts in %v.\n", args[1], reason, restartDelay)
 		}
+		fmt.Fprintf(out, "%s is process %d, with a console at http://%s\n", args[1], p.Cmd.Process.Pid, args[2])
+		release := context.AfterFunc(ctx, func() { p.Stop(stopTimeout) })
+		reason := p.Wait()
+		release()
+		if ctx.Err() != nil {
+			return
+		}
+		fmt.Fprintf(out, "%s exited (%v). It restarts in %v.\n", args[1], reason, restartDelay)
 		select {
 		case <-ctx.Done():
 			return
 		case <-time.After(restartDelay):
 		}
 	}
-	fmt.Fprintf(out, "%s cannot start: %v\n", args[1], err)
 }

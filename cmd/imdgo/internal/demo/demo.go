@@ -44,7 +44,7 @@ func Run(ctx context.Context) {
 	d.fill()
 	d.partition()
 	for _, p := range d.nodes {
-		p.kill()
+		p.Kill()
 	}
 	if d.failed {
 		d.abort("At least one check failed.")
@@ -67,7 +67,7 @@ func (d *demo) check(ok bool, format string, args ...any) {
 func (d *demo) abort(format string, args ...any) {
 	fmt.Fprintf(d.out, "\n ✗ %s\n", fmt.Sprintf(format, args...))
 	for _, p := range d.nodes {
-		p.kill()
+		p.Kill()
 		fmt.Fprintf(os.Stderr, "\nLog of %s:\n%s", p.name, &p.log)
 	}
 	os.Exit(1)
@@ -75,7 +75,7 @@ func (d *demo) abort(format string, args ...any) {
 
 // call invokes a Node method in a child process.
 func (d *demo) call(p *process, method string, args, result any) {
-	if err := p.node.Call("Node."+method, args, result); err != nil {
+	if err := p.Call(context.Background(), method, args, result); err != nil {
 		d.abort("%s: %s: %v", p.name, method, err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 // TestMain lets the test binary run as a node of the demo.
@@ -26,7 +27,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestNodeExitsWhenItsParentDies(t *testing.T) {
-	addrs, err := freeAddrs(2)
+	addrs, err := subprocess.FreeAddrs(2)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,14 +35,14 @@ func TestNodeExitsWhenItsParentDies(t *testing.T) {
 	if err := p.start(); err != nil {
 		t.Fatal(err)
 	}
-	defer time.AfterFunc(time.Minute, p.kill).Stop()
+	defer time.AfterFunc(time.Minute, p.Kill).Stop()
 	var s imdgo.Stats
-	if err := p.node.Call("Node.Stats", 0, &s); err != nil {
+	if err := p.Call(t.Context(), "Stats", 0, &s); err != nil {
 		t.Fatal(err)
 	}
-	p.node.Go("Node.Ready", 0, new(int), nil) // waits for a member that does not exist
-	_ = p.node.Close()
-	if err := p.cmd.Wait(); err != nil {
+	p.Go("Ready", 0, nil) // waits for a member that does not exist
+	_ = p.Client.Close()
+	if err := p.Wait(); err != nil {
 		t.Errorf("the node exited with: %v", err)
 	}
 }
@@ -56,7 +57,7 @@ func connect(t *testing.T, receiver any) *process {
 	go server.ServeConn(theirs)
 	client := rpc.NewClient(ours)
 	t.Cleanup(func() { _ = client.Close() })
-	return &process{name: "node", node: client}
+	return &process{name: "node", Process: &subprocess.Process{Client: client}}
 }
 
 func TestVerifyFindsMissingAndRepeatedWrites(t *testing.T) {

@@ -4,12 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/rpc"
 	"os"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -59,39 +58,7 @@ func ServeNode(ctx context.Context, addrs []string) (err error) {
 	if err != nil {
 		return err
 	}
-	server := rpc.NewServer()
-	if err := server.Register(&Node{cache, entries, partitioned}); err != nil {
-		return err
-	}
-	ctx, stop := context.WithCancelCause(ctx)
-	defer stop(nil)
-	go func() {
-		server.ServeConn(stdio{os.Stdout, stop})
-		stop(errNotRPC)
-	}()
-	<-ctx.Done()
-	if errors.Is(context.Cause(ctx), errNotRPC) {
-		return errNotRPC
-	}
-	return nil
-}
-
-var errNotRPC = errors.New("standard input is not a net/rpc connection")
-
-// stdio is the connection to the parent.
-type stdio struct {
-	io.WriteCloser
-	stop context.CancelCauseFunc
-}
-
-// Read stops the node when standard input is closed, which means that the parent has exited. Package rpc
-// would first wait for pending calls.
-func (s stdio) Read(p []byte) (int, error) {
-	n, err := os.Stdin.Read(p)
-	if err != nil {
-		s.stop(err)
-	}
-	return n, err
+	return subprocess.Serve(ctx, &Node{cache, entries, partitioned})
 }
 
 // Ready waits until this node has applied all previously acknowledged writes.

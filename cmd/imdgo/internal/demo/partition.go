@@ -22,7 +22,7 @@ func (d *demo) partition() {
 	d.waitReady()
 	d.drawReplicas(writer)
 
-	victim.kill()
+	victim.Kill()
 	var latency time.Duration
 	d.call(writer, "SetPartitioned", keys[count:], &latency)
 	correct := 0

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 // bootstrap starts the nodes.
 func (d *demo) bootstrap() {
 	fmt.Fprintln(d.out, "\n1. Three processes start and form a cluster.")
-	addrs, err := freeAddrs(3)
+	addrs, err := subprocess.FreeAddrs(3)
 	if err != nil {
 		d.abort("%v", err)
 	}
@@ -31,7 +32,7 @@ func (d *demo) bootstrap() {
 		p := &process{name: fmt.Sprintf("node %d", i+1), args: append([]string{NodeCommand, addr}, addrs...)}
 		d.start(p)
 		d.nodes = append(d.nodes, p)
-		fmt.Fprintf(d.out, "   %s  %s  process %d\n", p.name, addr, p.cmd.Process.Pid)
+		fmt.Fprintf(d.out, "   %s  %s  process %d\n", p.name, addr, p.Cmd.Process.Pid)
 	}
 	d.waitReady()
 	d.check(true, "All are ready after %v, and the leader is %s.",
@@ -163,7 +164,7 @@ func (d *demo) failOver() {
 	}
 
 	d.draw("writes", rate, func() { time.Sleep(phase) })
-	victim.kill()
+	victim.Kill()
 	start := time.Now()
 	var outage time.Duration
 	d.draw(victim.name+" is dead", rate, func() {

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
-	"net/rpc"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -56,10 +55,9 @@ type Cluster struct {
 
 // process is one run of a node, from its start to its exit.
 type process struct {
-	number           int // starts at 1, and grows with each restart of the node
-	cmd              *exec.Cmd
-	client           *rpc.Client
-	exited           chan struct{} // closed when the process exits
+	*subprocess.Process
+	number           int           // starts at 1, and grows with each restart of the node
+	exited           chan struct{} // closed when watch has judged the exit
 	terminated       bool          // the harness terminated the process
 	diskFull         bool          // the harness has filled its disk, which may stop the node
 	lethalFailpoints int           // the number of armed failpoints that may kill the process
@@ -181,15 +179,15 @@ func (c *Cluster) start(node string) error {
 	}
 	cmd := subprocess.Command([]string{"GOMAXPROCS=2", "GOMEMLIMIT=1GiB"}, "-node", string(encoded))
 	cmd.Stderr = c.cfg.Log
-	launch := cmd.Start
+	launch := (*exec.Cmd).Start
 	if c.network != nil {
-		launch = func() error { return c.network.Start(ip(node), cmd) }
+		launch = func(cmd *exec.Cmd) error { return c.network.Start(ip(node), cmd) }
 	}
-	client, err := subprocess.Connect(cmd, launch)
+	child, err := subprocess.StartWith(cmd, launch)
 	if err != nil {
 		return err
 	}
-	p := &process{cmd: cmd, exited: make(chan struct{}), client: client}
+	p := &process{Process: child, exited: make(chan struct{})}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.started[node]++
@@ -201,10 +199,10 @@ func (c *Cluster) start(node string) error {
 
 // watch waits for a process to exit, and records a failure unless the harness caused that.
 func (c *Cluster) watch(node string, p *process) {
-	err := p.cmd.Wait()
+	err := p.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	killed := p.cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL
+	killed := p.Cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL
 	if !p.terminated && (p.lethalFailpoints == 0 || !killed) {
 		c.failures = append(c.failures, fmt.Errorf("process %d of %s exited unexpectedly: %w", p.number, node, err))
 	}
@@ -231,9 +229,8 @@ func (c *Cluster) Kill(node string) {
 }
 
 func (p *process) kill() {
-	_ = p.cmd.Process.Kill() // it may have exited
+	p.Kill()
 	<-p.exited
-	_ = p.client.Close()
 }
 
 const (
@@ -244,10 +241,10 @@ const (
 )
 
 // Stop implements [faults.Cluster].
-func (c *Cluster) Stop(node string) error { return c.shutDown(node, "Node.Close", true) }
+func (c *Cluster) Stop(node string) error { return c.shutDown(node, "Close", true) }
 
 // Leave implements [faults.Cluster].
-func (c *Cluster) Leave(node string) error { return c.shutDown(node, "Node.Leave", leaveTimeout) }
+func (c *Cluster) Leave(node string) error { return c.shutDown(node, "Leave", leaveTimeout) }
 
 // shutDown calls a method of [Node] that closes its cache, and then ends the process.
 func (c *Cluster) shutDown(node, method string, argument any) error {
@@ -257,7 +254,7 @@ func (c *Cluster) shutDown(node, method string, argument any) error {
 	}
 	defer p.kill()
 	select {
-	case r := <-p.client.Go(method, argument, new(bool), make(chan *rpc.Call, 1)).Done:
+	case r := <-p.Go(method, argument, new(bool)).Done:
 		return r.Error
 	case <-time.After(maxShutdown):
 		return fmt.Errorf("%s did not return", method)
@@ -306,7 +303,7 @@ func (c *Cluster) Do(node string, req *call.Call) (a call.Result, running bool) 
 	start := time.Now()
 	result := new(call.Result) // may be written after this method returns
 	select {
-	case r := <-p.client.Go("Node.Do", req, result, make(chan *rpc.Call, 1)).Done:
+	case r := <-p.Go("Do", req, result).Done:
 		a = *result
 		if r.Error != nil {
 			a = call.Result{Outcome: call.Unknown, Error: r.Error.Error()}

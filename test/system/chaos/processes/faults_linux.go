@@ -52,7 +52,7 @@ func (c *Cluster) pause(node string, paused bool, s syscall.Signal) {
 	if p := c.running[node]; p != nil {
 		p.paused = paused
 		p.resumedAt = time.Now()
-		_ = p.cmd.Process.Signal(s) // the process may have exited
+		_ = p.Cmd.Process.Signal(s) // the process may have exited
 	}
 }
 
@@ -67,7 +67,7 @@ func (c *Cluster) setClock(node string, change func(*ClockError)) {
 	p := c.running[node]
 	c.mu.Unlock()
 	if p != nil {
-		p.client.Go("Node.SetClock", e, new(bool), make(chan *rpc.Call, 1)) // fails if the process has exited
+		p.Go("SetClock", e, new(bool)) // fails if the process has exited
 	}
 }
 
@@ -111,7 +111,7 @@ func (c *Cluster) CutPower() {
 	for _, n := range c.names {
 		if p := c.take(n); p != nil {
 			all = append(all, p)
-			_ = p.cmd.Process.Kill()
+			_ = p.Cmd.Process.Kill()
 		}
 	}
 	for _, p := range all {
@@ -144,7 +144,7 @@ func (c *Cluster) SetFailpoint(a faults.Failpoint) {
 		responded := make(chan struct{})
 		c.failpointDone = append(c.failpointDone, responded)
 		var hit bool
-		done := p.client.Go("Node.SetFailpoint", own, &hit, make(chan *rpc.Call, 1)).Done
+		done := p.Go("SetFailpoint", own, &hit).Done
 		go func() {
 			defer close(responded)
 			if r := <-done; errors.As(r.Error, new(rpc.ServerError)) {

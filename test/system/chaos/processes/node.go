@@ -3,9 +3,7 @@ package processes
 import (
 	"context"
 	"encoding/json"
-	"io"
 	"log/slog"
-	"net/rpc"
 	"os"
 	"sync/atomic"
 	"syscall"
@@ -14,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/failpoint"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 	"github.com/inelpandzic/imdgo/test/system/chaos/faults"
 )
@@ -60,14 +59,9 @@ func RunNode(config string) error {
 		return err
 	}
 	n.caller = call.NewCaller(n.cache)
-	server := rpc.NewServer()
-	if err := server.Register(n); err != nil {
+	if err := subprocess.Serve(context.Background(), n); err != nil {
 		return err
 	}
-	server.ServeConn(struct {
-		io.Reader
-		io.WriteCloser
-	}{os.Stdin, os.Stdout})
 	return n.cache.Close()
 }
 

@@ -7,16 +7,15 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"log"
 	"log/slog"
-	"net/rpc"
 	"os"
 	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 func main() {
@@ -31,18 +30,16 @@ func main() {
 		log.Fatal(err)
 	}
 	n := &Node{cache: cache}
-	var errs [4]error
+	var errs [3]error
 	n.replicated, errs[0] = imdgo.OpenMap[string, string](cache, "replicated")
 	n.full, errs[1] = imdgo.OpenMap[string, string](cache, "full", imdgo.MaxBytes(16<<10))
 	n.partitioned, errs[2] = imdgo.OpenPartitionedMap[string, string](cache, "partitioned")
-	errs[3] = rpc.Register(n)
 	if err := errors.Join(errs[:]...); err != nil {
 		log.Fatal(err)
 	}
-	rpc.ServeConn(struct {
-		io.Reader
-		io.WriteCloser
-	}{os.Stdin, os.Stdout})
+	if err := subprocess.Serve(context.Background(), n); err != nil {
+		log.Fatal(err)
+	}
 }
 
 // Node is the RPC service that the parent calls.
