@@ -13,17 +13,10 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/inelpandzic/imdgo/bench/internal/local"
-	"github.com/inelpandzic/imdgo/bench/internal/node"
-	"github.com/inelpandzic/imdgo/bench/internal/process"
-	"github.com/inelpandzic/imdgo/bench/internal/queries"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/bench/internal/suite"
 	"github.com/inelpandzic/imdgo/internal/testutil/markdown"
 )
-
-// childCommand is the hidden subcommand that runs the program as a child process.
-const childCommand = "bench-child"
 
 // Exit codes.
 const (
@@ -34,9 +27,7 @@ const (
 )
 
 func main() {
-	if len(os.Args) > 1 && os.Args[1] == childCommand {
-		os.Exit(serveChild())
-	}
+	suite.ServeIfChild()
 	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
 }
 
@@ -74,7 +65,7 @@ func measure(ctx context.Context, s settings, stdout, stderr io.Writer) error {
 		if s.steps != nil {
 			fmt.Fprintf(stderr, "step %d of %d: %s\n", i+1, len(s.steps), step.command())
 		}
-		step.options.Command = []string{exe, childCommand}
+		step.options.Program = exe
 		step.options.Progress = stderr
 		if err = suite.Do(ctx, step.options, r); err != nil {
 			break
@@ -161,25 +152,4 @@ func writeFile(path string, write func(io.Writer) error) error {
 		return err
 	}
 	return f.Close()
-}
-
-// serveChild serves the parent's requests until the parent exits or closes the pipe, and then cleans up.
-func serveChild() int {
-	signal.Ignore(os.Interrupt) // the parent handles Ctrl-C, and stops this process
-	out := os.Stdout
-	os.Stdout = os.Stderr // keep output of libraries out of the protocol
-	nodes := node.NewHost()
-	cache := new(local.Host)
-	handlers := nodes.Handlers()
-	for op, h := range cache.Handlers() {
-		handlers[op] = h
-	}
-	handlers[queries.OpMeasure] = queries.Handler()
-	err := process.Serve(os.Stdin, out, handlers)
-	const shutdownTimeout = 3 * time.Second // some systems shut down very slowly
-	time.AfterFunc(shutdownTimeout, func() { os.Exit(exitFailed) })
-	if closeErr := errors.Join(nodes.Close(), cache.Close()); err != nil || closeErr != nil {
-		return exitFailed
-	}
-	return exitOK
 }

@@ -11,12 +11,11 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/bench/internal/report"
+	"github.com/inelpandzic/imdgo/bench/internal/suite"
 )
 
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == childCommand {
-		os.Exit(serveChild())
-	}
+	suite.ServeIfChild()
 	os.Exit(m.Run())
 }
 

@@ -62,12 +62,10 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.DurationVar(&o.Idle, "idle", 10*time.Second, "how long to measure an idle cluster")
 	flags.DurationVar(&o.Serve, "serve", 15*time.Second, "how long to load one instance of the HTTP service")
 	flags.IntVar(&o.Rate, "rate", 2000, "requests per second to the HTTP service")
-	flags.BoolVar(&o.OneProcess, "one-process", false, "run all nodes in one process")
 	flags.StringVar(&o.Dir, "dir", "", "parent of the nodes' directories; an in-memory file system if empty")
 	flags.StringVar(&o.Profiles, "profiles", "profiles", "the directory for profiles")
 	flags.BoolVar(&o.CPUProfile, "cpuprofile", false, "write a CPU profile of each node's process during each load")
 	flags.BoolVar(&o.MemProfile, "memprofile", false, "write a heap profile of each node's process after each load")
-	flags.BoolVar(&o.GCTrace, "gctrace", false, "show the nodes' standard error, with GODEBUG=gctrace=1")
 	flags.StringVar(&o.Before, "before", "", "also measure this `program`, built in another checkout, as "+
 		"imdgo"+report.Before+" and so on")
 	flags.StringVar(&s.inputPath, "from", "", "render the JSON `file` of an earlier run instead of measuring")
@@ -205,12 +203,8 @@ func (s settings) command() string {
 func newReport(s settings) *report.Report {
 	r := &report.Report{Command: s.command(), Start: time.Now(), Machine: report.ThisMachine(),
 		Versions: make(map[string]string)}
-	topology := "a process for each node, with its callers"
-	if s.options.OneProcess {
-		topology = "one process for all three nodes and the callers (each redis-server is a separate process)"
-	}
-	r.Setup = []string{fmt.Sprintf("clusters: %s; %d keys of 16 bytes, drawn uniformly; values of 100 bytes",
-		topology, s.options.Keys)}
+	r.Setup = []string{fmt.Sprintf("clusters: a process for each node, with its callers; "+
+		"%d keys of 16 bytes, drawn uniformly; values of 100 bytes", s.options.Keys)}
 	var systems []string
 	for _, step := range s.allSteps() {
 		r.Setup = append(r.Setup, fmt.Sprintf("`%s` (rounds: up to %d; %v per load)", step.command(),

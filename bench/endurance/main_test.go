@@ -46,15 +46,15 @@ func TestShortRun(t *testing.T) {
 
 func TestViolationsAreReported(t *testing.T) {
 	const budget = 100 << 20
-	n := &node{next: sample{Errors: make(map[string]int), Evictions: 1}}
+	n := &node{next: Sample{Errors: make(map[string]int), Evictions: 1}}
 	n.call(operation{name: "Get", call: func(int64) (item, error) { return itemOf(2), nil }}, 1, time.Now())
 	n.next.RSS = 3 * budget
 	recorder := newRecorder(budget, 1, time.Hour)
 	recorder.add(0, "kill", n.next)
-	healthy := footprint{Heap: budget, Used: budget, Goroutines: 100}
+	healthy := Footprint{Heap: budget, Used: budget, Goroutines: 100}
 	recorder.Checkpoints = []checkpoint{
-		{1, [nodes]footprint{healthy, healthy, healthy}},
-		{2, [nodes]footprint{{budget / 2, budget / 2, 100}, {budget * 6 / 5, budget, 100}, {budget, budget, 200}}},
+		{1, [nodes]Footprint{healthy, healthy, healthy}},
+		{2, [nodes]Footprint{{budget / 2, budget / 2, 100}, {budget * 6 / 5, budget, 100}, {budget, budget, 200}}},
 	}
 	got := strings.Join(recorder.finish().Violations, "\n")
 	const want = `1 calls failed: kill: Get: wrong value

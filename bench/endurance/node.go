@@ -14,6 +14,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/bench/internal/process"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 // nodeEnv holds the settings of a child process, as JSON.
@@ -28,7 +29,7 @@ type settings struct {
 	Epoch   time.Time // when the keys start to drift
 }
 
-// A node is the cache of a child process, and its load.
+// A node is the cache of a child process, and its load. The parent calls its exported methods.
 type node struct {
 	settings
 	cache              *imdgo.Cache
@@ -42,13 +43,13 @@ type node struct {
 	calls    sync.WaitGroup
 
 	mu        sync.Mutex // guards the fields below
-	next      sample
+	next      Sample
 	cpu       time.Duration // until the previous sample
 	evictions uint64        // until the previous sample
 }
 
-// A sample holds the state of a process, and what it has done since the previous sample.
-type sample struct {
+// A Sample holds the state of a process, and what it has done since the previous sample.
+type Sample struct {
 	RSS, Used  int64 // resident memory, and Stats.UsedBytes
 	CPU        time.Duration
 	Evictions  uint64
@@ -64,39 +65,25 @@ func serveIfChild() {
 	if encoded == "" {
 		return
 	}
-	n := &node{stopping: make(chan struct{}), next: sample{Errors: make(map[string]int)}}
+	n := &node{stopping: make(chan struct{}), next: Sample{Errors: make(map[string]int)}}
 	if err := json.Unmarshal([]byte(encoded), &n.settings); err != nil {
 		log.Fatal(err)
 	}
 	if err := n.open(); err != nil {
 		log.Fatal(err)
 	}
-	err := process.Serve(os.Stdin, os.Stdout, map[string]process.Handler{
-		"ready": action(n.waitReady), "fill": action(n.fill), "load": action(n.startLoad), "close": action(n.close),
-		"record": action(n.record), "audit": action(n.audit), "verify": action(n.verify),
-		"sample": process.HandlerFor(n.sample), "measure": process.HandlerFor(n.measure),
-	})
-	if err != nil {
+	if err := subprocess.Serve(context.Background(), n); err != nil {
 		log.Fatal(err)
 	}
 	os.Exit(0)
 }
 
-// action adapts a function without a result to a handler.
-func action[Args any](f func(context.Context, Args) error) process.Handler {
-	return process.HandlerFor(func(args Args) (none, error) {
-		ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
-		defer cancel()
-		return none{}, f(ctx, args)
-	})
-}
-
-type none = process.None
+type none = struct{}
 
 func (n *node) open() (err error) {
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	n.cache, err = imdgo.New(imdgo.WithBindAddr(n.Addr), imdgo.WithMembers(n.Members...), imdgo.WithSecret(n.Secret),
-		imdgo.WithMemoryBytes(n.Budget), imdgo.WithLogger(logger))
+		imdgo.WithMemoryBytes(n.Budget), imdgo.WithLogger(logger.With("process", n.Addr)))
 	if err != nil {
 		return err
 	}
@@ -110,10 +97,16 @@ func (n *node) open() (err error) {
 	return errors.Join(errs[:]...)
 }
 
-func (n *node) waitReady(ctx context.Context, _ none) error { return n.cache.WaitReady(ctx) }
+func (n *node) WaitReady(_ none, _ *none) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	return n.cache.WaitReady(ctx)
+}
 
-// fill writes more than fits to both kinds of maps, the most popular keys last.
-func (n *node) fill(ctx context.Context, _ none) error {
+// Fill writes more than fits to both kinds of maps, the most popular keys last.
+func (n *node) Fill(_ none, _ *none) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
 	batch := n.Budget / meanSize / 500
 	for first := -400 * batch; first < 0; first += batch {
 		items := make(map[int64]item)
@@ -127,25 +120,29 @@ func (n *node) fill(ctx context.Context, _ none) error {
 	return nil
 }
 
-func (n *node) startLoad(context.Context, none) error {
+func (n *node) StartLoad(none, *none) error {
 	n.calls.Go(n.generate)
 	return nil
 }
 
-// close shuts down as a service should: it finishes its calls first.
-func (n *node) close(context.Context, none) error {
+// Close shuts down as a service should: it finishes its calls first.
+func (n *node) Close(none, *none) error {
 	close(n.stopping)
 	n.calls.Wait()
 	return n.cache.Close()
 }
 
-// record writes entry i of the ledgers.
-func (n *node) record(ctx context.Context, i int) error {
+// Record writes entry i of the ledgers.
+func (n *node) Record(i int, _ *none) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
 	return errors.Join(n.ledger.Set(ctx, i, i), n.partitionedLedger.Set(ctx, i, i))
 }
 
-// audit checks that this node reads the first count entries of the ledgers.
-func (n *node) audit(ctx context.Context, count int) error {
+// Audit checks that this node reads the first count entries of the ledgers.
+func (n *node) Audit(count int, _ *none) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
 	if err := n.cache.WaitReady(ctx); err != nil {
 		return err
 	}
@@ -165,36 +162,38 @@ func (n *node) audit(ctx context.Context, count int) error {
 	return nil
 }
 
-func (n *node) verify(ctx context.Context, _ none) error {
+func (n *node) Verify(_ none, _ *none) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
 	_, err := n.cache.Cluster().Verify(ctx)
 	return err
 }
 
-func (n *node) sample(none) (sample, error) {
+func (n *node) Sample(_ none, s *Sample) error {
 	stats := n.cache.Stats()
 	usage, err := process.CurrentUsage()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	s := n.next
+	*s = n.next
 	s.RSS = usage.RSS
 	s.Used = stats.UsedBytes
 	s.CPU = usage.CPU - n.cpu
 	s.Evictions = stats.Evictions - n.evictions
 	s.IsLeader = stats.Leader == stats.NodeID
 	s.Goroutines = runtime.NumGoroutine()
-	n.next = sample{Errors: make(map[string]int)}
+	n.next = Sample{Errors: make(map[string]int)}
 	n.cpu = usage.CPU
 	n.evictions = stats.Evictions
-	return s, err
+	return err
 }
 
-// A footprint is what a process retains, without garbage and calls in flight.
-type footprint struct {
+// A Footprint is what a process retains, without garbage and calls in flight.
+type Footprint struct {
 	Heap, Used int64 // the live heap, and Stats.UsedBytes
 	Goroutines int
 }
 
-func (n *node) measure(none) (footprint, error) {
+func (n *node) Measure(_ none, f *Footprint) error {
 	goroutines := runtime.NumGoroutine()
 	for range 100 {
 		time.Sleep(tick / 2)
@@ -202,5 +201,6 @@ func (n *node) measure(none) (footprint, error) {
 	}
 	runtime.GC()
 	usage, err := process.CurrentUsage()
-	return footprint{usage.Heap, n.cache.Stats().UsedBytes, goroutines}, err
+	*f = Footprint{usage.Heap, n.cache.Stats().UsedBytes, goroutines}
+	return err
 }

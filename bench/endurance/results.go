@@ -57,7 +57,7 @@ type restart struct {
 
 type checkpoint struct {
 	Seconds float64
-	Nodes   [nodes]footprint
+	Nodes   [nodes]Footprint
 }
 
 // An interval accumulates a row.
@@ -74,7 +74,7 @@ func newInterval() *interval {
 	return v
 }
 
-func (v *interval) add(node int, s sample) {
+func (v *interval) add(node int, s Sample) {
 	v.row.RSS[node] = max(v.row.RSS[node], s.RSS)
 	v.row.Used[node] = max(v.row.Used[node], s.Used)
 	v.row.Goroutines[node] = max(v.row.Goroutines[node], s.Goroutines)
@@ -115,7 +115,7 @@ func newRecorder(budget int64, rate int, duration time.Duration) *recorder {
 
 func (r *recorder) now() float64 { return math.Round(time.Since(r.start).Seconds()*10) / 10 }
 
-func (r *recorder) add(node int, phase string, s sample) {
+func (r *recorder) add(node int, phase string, s Sample) {
 	r.current.add(node, s)
 	r.total.add(node, s)
 	for _, latencies := range s.Latencies {

@@ -5,8 +5,8 @@ import (
 	"syscall"
 )
 
-// killOnParentExit makes the kernel kill the child when this process exits. On other systems, a child exits
+// KillOnParentExit makes the kernel kill the child when this process exits. On other systems, a child exits
 // when its standard input is closed, unless it is suspended.
-func killOnParentExit(cmd *exec.Cmd) {
+func KillOnParentExit(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }

@@ -4,4 +4,5 @@ package subprocess
 
 import "os/exec"
 
-func killOnParentExit(*exec.Cmd) {}
+// KillOnParentExit does nothing, because only Linux supports it.
+func KillOnParentExit(*exec.Cmd) {}

@@ -21,7 +21,7 @@ func Command(env []string, args ...string) *exec.Cmd {
 		cmd.Err = err
 	}
 	cmd.Env = append(os.Environ(), env...)
-	killOnParentExit(cmd)
+	KillOnParentExit(cmd)
 	return cmd
 }
 

@@ -11,21 +11,20 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/system"
 )
 
-// Fill writes each key in [from, to) once, in batches, with [TTL].
-func Fill(ctx context.Context, n system.Node, from, to uint64) error {
+// Fill writes each of the first count keys once, in batches, with [TTL].
+func Fill(ctx context.Context, n system.Node, count uint64) error {
 	const callers, batch = 8, 100
 	var next atomic.Uint64
-	next.Store(from)
 	group, ctx := errgroup.WithContext(ctx)
 	for c := range callers {
 		group.Go(func() error {
 			for ctx.Err() == nil {
 				first := next.Add(batch) - batch
-				if first >= to {
+				if first >= count {
 					return nil
 				}
 				var keys []string
-				for i := first; i < min(first+batch, to); i++ {
+				for i := first; i < min(first+batch, count); i++ {
 					keys = append(keys, Key(i))
 				}
 				if err := fillBatch(ctx, n, c, keys); err != nil {

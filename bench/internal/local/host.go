@@ -10,14 +10,6 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/process"
 )
 
-// The requests that a [Host] serves, with their argument and result types.
-const (
-	OpOpen     = "local-open"     // string, a Kind.Name → nothing
-	OpProducts = "local-products" // ProductArgs → nothing
-	OpReads    = "local-reads"    // ReadsArgs → Reads
-	OpFill     = "local-fill"     // FillArgs → FillResult
-)
-
 // hotKeys is the number of keys in the hot-read workload.
 const hotKeys = 512
 
@@ -34,22 +26,13 @@ type FillResult struct{ Heap, RSS, Log int64 }
 // logSizer is implemented by caches that have a Raft log.
 type logSizer interface{ LogBytes() int64 }
 
-// A Host runs one cache in a child process.
+// A Host runs one cache in a child process. Its methods follow the rules of net/rpc. It is not safe for
+// concurrent use.
 type Host struct {
 	cache    io.Closer
 	call     func(keys []string) int // calls the cache once per key, and returns how many calls succeeded
 	next     func() int              // draws the number of the next key
 	baseline int64                   // live heap without the cache
-}
-
-// Handlers returns the request handlers. They are not safe for concurrent use.
-func (h *Host) Handlers() map[string]process.Handler {
-	return map[string]process.Handler{
-		OpOpen:     process.HandlerFor(h.open),
-		OpReads:    process.HandlerFor(h.reads),
-		OpProducts: process.HandlerFor(h.openProducts),
-		OpFill:     process.HandlerFor(fill),
-	}
 }
 
 // Close closes the cache.
@@ -60,22 +43,22 @@ func (h *Host) Close() error {
 	return h.cache.Close()
 }
 
-// open creates the named kind of cache, and fills it for the hot-read workload.
-func (h *Host) open(name string) (none process.None, err error) {
+// Open creates the named kind of cache, and fills it for the hot-read workload.
+func (h *Host) Open(name string, _ *struct{}) error {
 	kind, ok := Find(name)
 	if !ok {
-		return none, fmt.Errorf("unknown cache %q", name)
+		return fmt.Errorf("unknown cache %q", name)
 	}
 	if err := h.prepare(uniform(hotKeys)); err != nil {
-		return none, err
+		return err
 	}
 	cache, err := sessions.filled(kind.Sessions, hotKeys)
 	if err != nil {
-		return none, err
+		return err
 	}
 	h.cache = cache
 	h.call = func(keys []string) int { return cache.Read(keys, sessions.use) }
-	return none, nil
+	return nil
 }
 
 // prepare sets the source of the keys, and records the heap that does not belong to the cache.
@@ -86,15 +69,15 @@ func (h *Host) prepare(next func() int) error {
 	return err
 }
 
-// fill measures the memory used by entries with 16-byte keys and 100-byte values.
-func fill(args FillArgs) (f FillResult, err error) {
+// Fill measures the memory used by entries with 16-byte keys and 100-byte values.
+func (*Host) Fill(args FillArgs, f *FillResult) error {
 	kind, ok := Find(args.Kind)
 	if !ok || kind.Bytes == nil {
-		return f, fmt.Errorf("unknown cache %q", args.Kind)
+		return fmt.Errorf("unknown cache %q", args.Kind)
 	}
 	before, err := usageAfterRelease()
 	if err != nil {
-		return f, err
+		return err
 	}
 	var cache Cache[[]byte]
 	if args.Kind == "imdgo" {
@@ -103,13 +86,13 @@ func fill(args FillArgs) (f FillResult, err error) {
 		cache, err = byteSlices.filled(kind.Bytes, args.Entries)
 	}
 	if err != nil {
-		return f, err
+		return err
 	}
 	after, err := usageAfterRelease()
 	if err != nil {
-		return f, errors.Join(err, cache.Close())
+		return errors.Join(err, cache.Close())
 	}
-	f = FillResult{Heap: after.Heap - before.Heap, RSS: after.RSS - before.RSS}
+	*f = FillResult{Heap: after.Heap - before.Heap, RSS: after.RSS - before.RSS}
 	if l, ok := cache.(logSizer); ok {
 		f.Log = l.LogBytes()
 	}
@@ -117,7 +100,7 @@ func fill(args FillArgs) (f FillResult, err error) {
 	if found != args.Entries {
 		err = fmt.Errorf("%s kept only %d of %d entries", args.Kind, found, args.Entries)
 	}
-	return f, errors.Join(err, cache.Close())
+	return errors.Join(err, cache.Close())
 }
 
 // usageAfterGC returns the process's usage after a full garbage collection.

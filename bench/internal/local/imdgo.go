@@ -6,7 +6,7 @@ import (
 	"log/slog"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/bench/internal/process"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 type imdgoCache[V any] struct {
@@ -20,7 +20,7 @@ func newImdgo[V any](int) (Cache[V], error) { return openImdgo[V]() }
 // newImdgoMember returns the only member of a cluster that other nodes could join. Unlike a cache without
 // members, it has to check on each hit of GetOrLoad whether it may have missed an invalidation.
 func newImdgoMember[V any](int) (Cache[V], error) {
-	addrs, err := process.FreePorts(1)
+	addrs, err := subprocess.FreeAddrs(1)
 	if err != nil {
 		return nil, err
 	}

@@ -19,12 +19,13 @@ func TestEveryCacheIsReadAndFilled(t *testing.T) {
 				t.Skip(reason)
 			}
 			h := new(Host)
-			if _, err := h.open(kind.Name); err != nil {
+			if err := h.Open(kind.Name, nil); err != nil {
 				t.Fatal(err)
 			}
-			r, err := h.reads(ReadsArgs{Procs: 2, For: time.Millisecond})
+			var r Reads
+			err := h.Reads(ReadsArgs{Procs: 2, For: time.Millisecond}, &r)
 			if err != nil || r.Nanoseconds <= 0 {
-				t.Errorf("reads() = %+v, %v; want a positive duration", r, err)
+				t.Errorf("Reads() = %+v, %v; want a positive duration", r, err)
 			}
 			if err := h.Close(); err != nil {
 				t.Error(err)
@@ -32,19 +33,20 @@ func TestEveryCacheIsReadAndFilled(t *testing.T) {
 			if kind.Bytes == nil {
 				return
 			}
-			f, err := fill(FillArgs{Kind: kind.Name, Entries: 10_000})
+			var f FillResult
+			err = h.Fill(FillArgs{Kind: kind.Name, Entries: 10_000}, &f)
 			if err != nil || f.Heap < 10_000*116 {
-				t.Errorf("fill() = %+v, %v; want at least 116 bytes of heap per entry", f, err)
+				t.Errorf("Fill() = %+v, %v; want at least 116 bytes of heap per entry", f, err)
 			}
 		})
 	}
 }
 
 func TestUnknownCacheIsRejected(t *testing.T) {
-	if _, err := new(Host).open("none"); err == nil {
+	if err := new(Host).Open("none", nil); err == nil {
 		t.Error("open of an unknown cache succeeded, want an error")
 	}
-	if _, err := fill(FillArgs{Kind: "none"}); err == nil {
+	if err := new(Host).Fill(FillArgs{Kind: "none"}, new(FillResult)); err == nil {
 		t.Error("fill of an unknown cache succeeded, want an error")
 	}
 }
@@ -58,12 +60,13 @@ func TestProductWorkloadsHitInEveryCache(t *testing.T) {
 			args.Kind, args.Products = kind, 5000
 			t.Run(fmt.Sprint(args), func(t *testing.T) {
 				h := new(Host)
-				if _, err := h.openProducts(args); err != nil {
+				if err := h.OpenProducts(args, nil); err != nil {
 					t.Fatal(err)
 				}
-				r, err := h.reads(ReadsArgs{Procs: 2, For: 10 * time.Millisecond})
+				var r Reads
+				err := h.Reads(ReadsArgs{Procs: 2, For: 10 * time.Millisecond}, &r)
 				if err != nil || r.Nanoseconds <= 0 {
-					t.Errorf("reads() = %+v, %v; want a positive duration", r, err)
+					t.Errorf("Reads() = %+v, %v; want a positive duration", r, err)
 				}
 				if err := h.Close(); err != nil {
 					t.Error(err)
@@ -126,10 +129,11 @@ func TestFullImdgoHasOttersHeap(t *testing.T) {
 	heaps := make(map[string]int64)
 	for _, kind := range []string{"imdgo", "otter"} {
 		h := new(Host)
-		if _, err := h.openProducts(ProductArgs{Kind: kind, Products: 60_000}); err != nil {
+		if err := h.OpenProducts(ProductArgs{Kind: kind, Products: 60_000}, nil); err != nil {
 			t.Fatal(err)
 		}
-		r, err := h.reads(ReadsArgs{Procs: 1, For: time.Millisecond})
+		var r Reads
+		err := h.Reads(ReadsArgs{Procs: 1, For: time.Millisecond}, &r)
 		if err := errors.Join(err, h.Close()); err != nil {
 			t.Fatal(err)
 		}
@@ -151,9 +155,10 @@ func TestRoundsHaveFreshKeysAndPayForGarbage(t *testing.T) {
 		return len(keys)
 	}}
 	for range 2 {
-		r, err := h.reads(ReadsArgs{Procs: 1, For: time.Millisecond})
+		var r Reads
+		err := h.Reads(ReadsArgs{Procs: 1, For: time.Millisecond}, &r)
 		if err != nil || r.Collector <= 0 || r.Nanoseconds <= r.Collector {
-			t.Errorf("reads() = %+v, %v; want a time that includes a charge for the collector", r, err)
+			t.Errorf("Reads() = %+v, %v; want a time that includes a charge for the collector", r, err)
 		}
 	}
 }

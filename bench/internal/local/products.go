@@ -9,7 +9,6 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/bench/internal/load"
-	"github.com/inelpandzic/imdgo/bench/internal/process"
 )
 
 // ProductArgs describes a product workload.
@@ -51,8 +50,9 @@ var productKinds = []string{"imdgo", "otter", "otter coarse"}
 // RunsProducts reports whether the named kind of cache runs the product workloads.
 func RunsProducts(kind string) bool { return slices.Contains(productKinds, kind) }
 
-func (h *Host) openProducts(args ProductArgs) (none process.None, err error) {
-	return none, products.host(h, args)
+// OpenProducts creates a cache, and fills it for a product workload.
+func (h *Host) OpenProducts(args ProductArgs, _ *struct{}) error {
+	return products.host(h, args)
 }
 
 // host sets up h to run a workload on a filled and warm cache.

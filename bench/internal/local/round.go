@@ -35,39 +35,40 @@ type tally struct {
 	objects, bytes uint64 // allocated
 }
 
-// reads measures a round.
+// Reads measures a round.
 //
 // With a large heap, most rounds would contain no garbage collection, and a few a whole cycle. So the collector is
 // off during the calls, and the round is charged its share of a cycle that is timed afterwards.
-func (h *Host) reads(args ReadsArgs) (r Reads, err error) {
+func (h *Host) Reads(args ReadsArgs, r *Reads) error {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(args.Procs))
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	if _, err := h.run(args.Procs, args.For/4); err != nil { // another process has had the CPU's caches
-		return r, err
+		return err
 	}
 	sum, err := h.run(args.Procs, args.For)
 	if err != nil {
-		return r, err
+		return err
 	}
 	before, err := process.CPU()
 	if err != nil {
-		return r, err
+		return err
 	}
 	runtime.GC()
 	after, err := process.CurrentUsage()
 	if err != nil {
-		return r, err
+		return err
 	}
 	// With GOGC=100, a cycle runs whenever the program has allocated as much as is live.
 	cycles := float64(sum.bytes) / float64(after.Heap)
 	collector := cycles * float64(after.CPU-before) / float64(args.Procs)
 	n := float64(sum.calls)
-	return Reads{
+	*r = Reads{
 		Nanoseconds: (float64(sum.elapsed) + collector) / n,
 		Collector:   collector / n,
 		Allocations: float64(sum.objects) / n,
 		Heap:        after.Heap - h.baseline,
-	}, nil
+	}
+	return nil
 }
 
 // run alternates between drawing fresh keys and timing the calls for them, for at least the given duration.

@@ -9,8 +9,8 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/inelpandzic/imdgo/bench/internal/load"
-	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 // rueidisCache reads from the client-side cache of a Redis client. The client stores bytes, and Read does
@@ -21,7 +21,7 @@ type rueidisCache struct {
 }
 
 func newRueidis(int) (Cache[Session], error) {
-	addrs, err := process.FreePorts(1)
+	addrs, err := subprocess.FreeAddrs(1)
 	if err != nil {
 		return nil, err
 	}

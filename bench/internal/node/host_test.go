@@ -56,17 +56,15 @@ func (m *fakeNode) Close() error                                         { m.clo
 
 func newTestHost(m *fakeNode) *Host {
 	m.entries = make(map[string][]byte)
-	h := NewHost()
-	h.nodes[1] = m
-	return h
+	return &Host{node: m}
 }
 
 func TestProbeWritesContinueUntilStopped(t *testing.T) {
 	h := newTestHost(&fakeNode{fails: 5})
 	done := make(chan []Span)
 	go func() {
-		spans, err := h.probeWrites(1)
-		if err != nil {
+		var spans []Span
+		if err := h.ProbeWrites(struct{}{}, &spans); err != nil {
 			t.Error(err)
 		}
 		done <- spans
@@ -75,7 +73,7 @@ func TestProbeWritesContinueUntilStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 2 { // stopping is idempotent
-		if _, err := h.stopProbeWrites(process.None{}); err != nil {
+		if err := h.StopProbeWrites(struct{}{}, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -93,7 +91,7 @@ func TestProbeWritesContinueUntilStopped(t *testing.T) {
 // watchFor waits until there is an entry under key.
 func (h *Host) watchFor(key string) ([]byte, error) {
 	for start := time.Now(); time.Since(start) < 10*time.Second; time.Sleep(time.Millisecond) {
-		if value, err := h.nodes[1].Get(context.Background(), 0, key); value != nil || err != nil {
+		if value, err := h.node.Get(context.Background(), 0, key); value != nil || err != nil {
 			return value, err
 		}
 	}
@@ -103,30 +101,31 @@ func (h *Host) watchFor(key string) ([]byte, error) {
 func TestFillWritesEachKeyOnce(t *testing.T) {
 	m := &fakeNode{fails: 2}
 	h := newTestHost(m)
-	if _, err := h.fill(FillArgs{Node: 1, From: 150, To: 1234}); err != nil {
+	if err := h.Fill(1234, nil); err != nil {
 		t.Fatal(err)
 	}
-	if len(m.entries) != 1084 || m.entries[load.Key(150)] == nil || m.entries[load.Key(1233)] == nil {
-		t.Errorf("got %d entries, want 1084 with the keys 150 to 1233", len(m.entries))
+	if len(m.entries) != 1234 || m.entries[load.Key(0)] == nil || m.entries[load.Key(1233)] == nil {
+		t.Errorf("got %d entries, want 1234 with the keys 0 to 1233", len(m.entries))
 	}
 }
 
 func TestUsageIncludesSubprocesses(t *testing.T) {
 	h := newTestHost(&fakeNode{external: process.Usage{CPU: time.Hour, RSS: 1 << 50}})
-	u, err := h.usage(true)
+	var u process.Usage
+	err := h.Usage(true, &u)
 	if err != nil || u.CPU < time.Hour || u.RSS < 1<<50 || u.Heap <= 0 {
-		t.Errorf("usage() = %+v, %v; want it to include the node's external usage", u, err)
+		t.Errorf("Usage() = %+v, %v; want it to include the node's external usage", u, err)
 	}
 }
 
-func TestCloseStopsNodesAndRemovesDirectories(t *testing.T) {
+func TestCloseStopsNodeAndRemovesDirectory(t *testing.T) {
 	m := new(fakeNode)
 	h := newTestHost(m)
 	dir := filepath.Join(t.TempDir(), "node")
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	h.dirs = []string{dir}
+	h.dir = dir
 	if err := h.Close(); err != nil || !m.closed {
 		t.Errorf("Close() = %v, node closed = %v; want nil, true", err, m.closed)
 	}
@@ -135,12 +134,9 @@ func TestCloseStopsNodesAndRemovesDirectories(t *testing.T) {
 	}
 }
 
-func TestUnknownNodeOrSystemIsRejected(t *testing.T) {
+func TestUnknownSystemIsRejected(t *testing.T) {
 	h := newTestHost(new(fakeNode))
-	if _, err := h.load(LoadArgs{Node: 2}); err == nil {
-		t.Error("load on an unknown node succeeded, want an error")
-	}
-	if _, err := h.open(OpenArgs{System: "oracle"}); err == nil {
+	if err := h.Open(OpenArgs{System: "oracle"}, nil); err == nil {
 		t.Error("open of an unknown system succeeded, want an error")
 	}
 }

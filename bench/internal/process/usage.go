@@ -1,3 +1,4 @@
+// Package process measures the resource usage of the current process. It requires Unix.
 package process
 
 import (

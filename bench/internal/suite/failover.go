@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"math"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/inelpandzic/imdgo/bench/internal/node"
-	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/internal/testutil/testnet"
 )
@@ -32,11 +32,11 @@ var leaderFailures = []leaderFailure{
 const peerFailoverRounds = 5
 
 func (c *cluster) kill(i int) error {
-	c.process(i).Kill()
+	c.processes[i].Kill()
 	return nil
 }
 
-func (c *cluster) pause(i int) error { return c.process(i).Pause() }
+func (c *cluster) pause(i int) error { return c.processes[i].Cmd.Process.Signal(syscall.SIGSTOP) }
 
 // isolate drops all packets from and to node i.
 func (c *cluster) isolate(i int) error {
@@ -63,7 +63,7 @@ func (r *Run) failover(l leaderFailure) func(context.Context, *cluster, int) err
 		var acknowledged []node.Span
 		writing, ctx := errgroup.WithContext(ctx)
 		writing.Go(func() (err error) {
-			acknowledged, err = process.Call[[]node.Span](ctx, c.process(survivor), node.OpProbeWrites, survivor)
+			acknowledged, err = call[[]node.Span](ctx, c.processes[survivor], "ProbeWrites", none{})
 			return err
 		})
 		err = sleep(ctx, warmup)
@@ -71,7 +71,7 @@ func (r *Run) failover(l leaderFailure) func(context.Context, *cluster, int) err
 		if err == nil {
 			err = errors.Join(l.inject(c, leader), c.waitForWrite(ctx, survivor, lostAt))
 		}
-		_, stopErr := process.Call[process.None](ctx, c.process(survivor), node.OpStopProbeWrites, process.None{})
+		_, stopErr := call[none](ctx, c.processes[survivor], "StopProbeWrites", none{})
 		if err := errors.Join(err, stopErr, writing.Wait()); err != nil {
 			return err
 		}
@@ -93,7 +93,7 @@ func (c *cluster) waitForWrite(ctx context.Context, i int, lostAt int64) error {
 		if err := sleep(ctx, interval); err != nil {
 			return err
 		}
-		newest, err := process.Call[int64](ctx, c.process(i), node.OpLastAckedWrite, process.None{})
+		newest, err := call[int64](ctx, c.processes[i], "LastAckedWrite", none{})
 		if err != nil || newest >= lostAt {
 			return err
 		}

@@ -19,7 +19,7 @@ func (r *Run) idle(ctx context.Context, c *cluster, round int) error {
 	if err != nil {
 		return err
 	}
-	if err := c.fill(ctx, leader, 0, r.options.Keys); err != nil {
+	if err := c.fill(ctx, leader, r.options.Keys); err != nil {
 		return err
 	}
 	if err := sleep(ctx, settleTime); err != nil {

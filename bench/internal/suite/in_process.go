@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os/exec"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/inelpandzic/imdgo/bench/internal/local"
-	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 // caseLocal is the case that reads a few hundred keys from an in-process cache. As with productCases, the full
@@ -63,11 +62,11 @@ func (r *Run) localStages() (stages []stage) {
 // cacheProcess is a child that hosts one kind of cache.
 type cacheProcess struct {
 	kind string
-	*process.Process
+	*subprocess.Process
 }
 
 func (r *Run) hotReads(ctx context.Context, _ int) error {
-	return r.localReads(ctx, caseLocal, r.options.Caches, local.OpOpen, func(kind string) any { return kind })
+	return r.localReads(ctx, caseLocal, r.options.Caches, "Open", func(kind string) any { return kind })
 }
 
 // productCaches returns the selected caches that run the product workloads.
@@ -78,25 +77,25 @@ func (r *Run) productCaches() []string {
 
 func (r *Run) productReads(name string, args local.ProductArgs) func(context.Context, int) error {
 	return func(ctx context.Context, _ int) error {
-		return r.localReads(ctx, name, r.productCaches(), local.OpProducts, func(kind string) any {
+		return r.localReads(ctx, name, r.productCaches(), "OpenProducts", func(kind string) any {
 			args.Kind = kind
 			return args
 		})
 	}
 }
 
-// localReads opens each kind of cache in its own process with the request op, and then measures
+// localReads opens each kind of cache in its own process with the given method, and then measures
 // them in alternating rounds.
-func (r *Run) localReads(ctx context.Context, workload string, kinds []string, op string,
+func (r *Run) localReads(ctx context.Context, workload string, kinds []string, method string,
 	args func(kind string) any) error {
 	var children []cacheProcess
 	defer func() {
 		for _, c := range children {
-			c.Kill()
+			c.Stop(stopTimeout)
 		}
 	}()
 	for _, kind := range kinds {
-		p, err := r.startChild(kind, 0, (*exec.Cmd).Start)
+		p, err := subprocess.Start(r.command(cacheRole, kind))
 		if err != nil {
 			return err
 		}
@@ -106,7 +105,7 @@ func (r *Run) localReads(ctx context.Context, workload string, kinds []string, o
 	for _, c := range children {
 		request := args(baseName(c.kind))
 		filling.Go(func() error {
-			_, err := process.Call[process.None](fillCtx, c.Process, op, request)
+			_, err := call[none](fillCtx, c.Process, method, request)
 			return err
 		})
 	}
@@ -130,7 +129,7 @@ func (r *Run) localReads(ctx context.Context, workload string, kinds []string, o
 
 func (r *Run) localRead(ctx context.Context, workload string, c cacheProcess, n, round int) error {
 	args := local.ReadsArgs{Procs: n, For: r.options.Duration}
-	reads, err := process.Call[local.Reads](ctx, c.Process, local.OpReads, args)
+	reads, err := call[local.Reads](ctx, c.Process, "Reads", args)
 	if err != nil {
 		return err
 	}
@@ -161,7 +160,7 @@ func (r *Run) localHeap(ctx context.Context, _ int) error {
 }
 
 func (r *Run) heapOf(ctx context.Context, kind string) error {
-	p, err := r.startChild(kind, 0, (*exec.Cmd).Start)
+	p, err := subprocess.Start(r.command(cacheRole, kind))
 	if err != nil {
 		return err
 	}
@@ -171,7 +170,7 @@ func (r *Run) heapOf(ctx context.Context, kind string) error {
 		return errors.New("no entries to measure")
 	}
 	stop := r.keepReporting("  filling " + kind)
-	f, err := process.Call[local.FillResult](ctx, p, local.OpFill, local.FillArgs{
+	f, err := call[local.FillResult](ctx, p, "Fill", local.FillArgs{
 		Kind:    baseName(kind),
 		Entries: int(r.options.Entries),
 	})

@@ -66,7 +66,7 @@ func (r *Run) loadAll(ctx context.Context, c *cluster, cases []loadCase, round i
 	if err != nil {
 		return err
 	}
-	if err := c.fill(ctx, leader, 0, r.options.Keys); err != nil {
+	if err := c.fill(ctx, leader, r.options.Keys); err != nil {
 		return err
 	}
 	for _, lc := range cases {

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/inelpandzic/imdgo/bench/internal/node"
-	"github.com/inelpandzic/imdgo/bench/internal/process"
 )
 
 // profile starts or stops the requested profiles on all nodes. The files of the node callersNode are labeled
@@ -23,7 +22,7 @@ func (r *Run) profile(ctx context.Context, c *cluster, name string, callersNode 
 	}
 	for i, p := range c.processes {
 		label := fmt.Sprintf("node%d", i)
-		if i == callersNode%len(c.processes) {
+		if i == callersNode {
 			label = "callers"
 		}
 		path := filepath.Join(o.Profiles, fmt.Sprintf("%s-%s-%s", c.system.Name,
@@ -35,7 +34,7 @@ func (r *Run) profile(ctx context.Context, c *cluster, name string, callersNode 
 		if !start && o.MemProfile {
 			args.HeapProfilePath = path + ".mem.pprof"
 		}
-		if _, err := process.Call[process.None](ctx, p, node.OpProfile, args); err != nil {
+		if _, err := call[none](ctx, p, "Profile", args); err != nil {
 			return err
 		}
 	}

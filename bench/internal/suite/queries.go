@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 	"time"
 
-	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/queries"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 // queryCases are the workloads whose database queries are counted. Each runs once per element of queryInstances,
@@ -72,11 +71,11 @@ func (r *Run) countQueries(ctx context.Context, w queries.Workload, record func(
 		if !slices.Contains(queries.Caches, w.Cache) {
 			continue
 		}
-		p, err := r.startChild(kind, 0, (*exec.Cmd).Start)
+		p, err := subprocess.Start(r.command(queriesRole, kind))
 		if err != nil {
 			return err
 		}
-		result, err := process.Call[queries.Result](ctx, p, queries.OpMeasure, w)
+		result, err := call[queries.Result](ctx, p, "Measure", w)
 		p.Kill()
 		if w.DataDir != "" { // the next cache may be another build of imdgo
 			err = errors.Join(err, os.RemoveAll(w.DataDir))

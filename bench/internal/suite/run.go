@@ -10,12 +10,10 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
 )
@@ -34,14 +32,12 @@ type Options struct {
 	Idle       time.Duration // how long an idle cluster is measured
 	Serve      time.Duration // how long a single instance of the HTTP service receives requests
 	Rate       int           // HTTP requests per second
-	OneProcess bool          // run all nodes of a cluster in one process
 	Profiles   string        // directory for profiles
 	CPUProfile bool
 	MemProfile bool
-	GCTrace    bool     // run children with GODEBUG=gctrace=1, and show their standard error
-	Dir        string   // parent of the nodes' directories; "" prefers an in-memory file system
-	Command    []string // command that starts a child process
-	Before     string   // path of the baseline binary, which runs names that end in report.Before
+	Dir        string // parent of the nodes' directories; "" prefers an in-memory file system
+	Program    string // path of this program, which must call ServeIfChild
+	Before     string // path of the baseline binary, which runs names that end in report.Before
 	Progress   io.Writer
 }
 
@@ -148,21 +144,6 @@ func (r *Run) selected(name string) bool {
 
 // baseName returns the name of a system or cache without the suffix report.Before.
 func baseName(label string) string { return strings.TrimSuffix(label, report.Before) }
-
-// startChild starts a child process for a system or a cache.
-func (r *Run) startChild(label string, index int, start func(*exec.Cmd) error) (*process.Process, error) {
-	command := slices.Clone(r.options.Command)
-	env := os.Environ()
-	if label != baseName(label) {
-		command[0] = r.options.Before
-	}
-	var echo io.Writer
-	if r.options.GCTrace {
-		env = append(env, "GODEBUG=gctrace=1")
-		echo = os.Stderr
-	}
-	return process.Start(fmt.Sprintf("%s-%d", label, index), command, env, echo, start)
-}
 
 // progress prints a progress line, prefixed with the elapsed time.
 func (r *Run) progress(format string, args ...any) {

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/inelpandzic/imdgo/bench/internal/node"
-	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/bench/internal/service"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
@@ -38,10 +36,10 @@ func (r *Run) serviceWorkloads() (workloads []workload) {
 
 // service measures how a cache affects the requests of the process that embeds it.
 func (r *Run) service(ctx context.Context, c *cluster, name string, entries uint64, limit int64) error {
-	if err := c.fill(ctx, 0, 0, entries); err != nil {
+	if err := c.fill(ctx, 0, entries); err != nil {
 		return err
 	}
-	addr, err := process.Call[string](ctx, c.process(0), node.OpServe, node.ServeArgs{MemoryLimit: limit})
+	addr, err := call[string](ctx, c.processes[0], "Serve", limit)
 	if err != nil {
 		return err
 	}

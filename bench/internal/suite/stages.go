@@ -23,7 +23,7 @@ func (r *Run) stages() []stage {
 	}
 	for _, l := range leaderFailures {
 		add(l.title+": time until writes resume", r.options.Rounds,
-			workload{l.name, hasFailover, topology{needsHosts: l.needsHosts, needsProcesses: true}, r.failover(l)})
+			workload{l.name, hasFailover, topology{needsHosts: l.needsHosts}, r.failover(l)})
 	}
 	for _, w := range r.serviceWorkloads() {
 		add("an HTTP service, by number of entries and memory limit in MiB", 1, w)
@@ -37,10 +37,6 @@ func isClustered(s system.System, _ int) bool { return !s.Local }
 
 // canRun reports whether w can run on this machine. If not, it notes the reason.
 func (r *Run) canRun(w workload) bool {
-	if w.topology.needsProcesses && r.options.OneProcess {
-		r.note("%s: skipped, because each node needs its own process", w.name)
-		return false
-	}
 	if w.topology.needsHosts {
 		try := new(testnet.Network)
 		if err := errors.Join(try.Check(host(0)), try.Close()); err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/inelpandzic/imdgo/bench/internal/process"
+	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 const redisServer = "redis-server"
@@ -97,6 +98,7 @@ func startRedis(p NodeConfig, wait bool) (Node, error) {
 	}
 	n.cmd.Stdout = &n.output
 	n.cmd.Stderr = &n.output
+	subprocess.KillOnParentExit(n.cmd)
 	if err := n.cmd.Start(); err != nil {
 		return nil, fmt.Errorf("starting %s: %w", redisServer, err)
 	}
