@@ -32,12 +32,12 @@ type S3FIFO[E Item[E]] struct {
 	mainGhosts     ghosts // evicted from the main queue; timestamps count mainEvictions
 	mainEvictions  uint32 // number of evictions from the main queue, wrapping around
 	smallShare     float64
-	evictionChance float64 // sum of eviction probabilities; shouldSpare evicts each time it reaches 1
+	evictionChance float64 // sum of eviction probabilities; trySpare evicts each time it reaches 1
 }
 
 const (
 	// smallEntryRatio is the fraction of the average cost below which an entry counts as small; see
-	// shouldSpare.
+	// trySpare.
 	smallEntryRatio = .6
 	// minEvictionChance is the lowest probability that a small entry is evicted when it is due. It bounds
 	// the work per victim.
@@ -227,7 +227,7 @@ func (p *S3FIFO[E]) nextVictim() E {
 			return e
 		}
 		if cold {
-			spared := p.shouldSpare(e, reads)
+			spared := p.trySpare(e, reads)
 			if !spared {
 				return e
 			}
@@ -236,13 +236,13 @@ func (p *S3FIFO[E]) nextVictim() E {
 	}
 }
 
-// shouldSpare reports whether an entry that is due for eviction gets another pass because it is small:
+// trySpare reports whether an entry that is due for eviction gets another pass because it is small:
 // evicting it frees little memory, and a miss still costs a load. An entry with a quarter of the average
 // cost is spared three times out of four.
 //
 // A new entry that was never read is spared only while the policy's entries are often reused. Otherwise a
 // scan of small entries would flush the main queue.
-func (p *S3FIFO[E]) shouldSpare(e E, reads uint32) bool {
+func (p *S3FIFO[E]) trySpare(e E, reads uint32) bool {
 	if reads == 0 && e.Hook().queue() == smallQueue && !p.reuse.isFrequent() {
 		return false
 	}

@@ -85,7 +85,7 @@ func (s *Sender) step() time.Duration {
 		s.setConn(c)
 	}
 	delay := s.queue.gatherDelay() // before sendAll, so that a delay which ends in between is not missed
-	rejected := c.newlyRejected()
+	rejected := c.takeRejection()
 	if rejected {
 		return s.backOff(leader)
 	}
@@ -101,14 +101,14 @@ func (s *Sender) sendAll(c *leaderConn) bool {
 	for {
 		a := s.queue.nextBatch(c)
 		if a == nil {
-			return !c.newlyRejected()
+			return !c.takeRejection()
 		}
 		c.send(a)
 		if failpoint.At("operations sent", s.queue.cfg.Clock.Source) {
 			s.disconnect()
 			return false
 		}
-		rejected := c.newlyRejected()
+		rejected := c.takeRejection()
 		if rejected {
 			return false
 		}

@@ -193,9 +193,9 @@ func (c *SchemaChecker) unreadableError(err error) error {
 	return fmt.Errorf("%w: value is not a valid %s: %w", errs.ErrMapMismatch, c.valueType, err)
 }
 
-// isVisible reports whether watchers should see a change. They do not see foreign values. If a foreign value
-// replaces a visible one, isVisible rewrites the change into a deletion and reports true.
-func (c *SchemaChecker) isVisible(change *fsm.Change) bool {
+// filterChange reports whether watchers should see a change. They do not see foreign values. If a foreign value
+// replaces a visible one, filterChange rewrites the change into a deletion and reports true.
+func (c *SchemaChecker) filterChange(change *fsm.Change) bool {
 	f := change.Value.Format()
 	if !c.IsForeign(f) {
 		return true

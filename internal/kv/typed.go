@@ -469,7 +469,7 @@ func decodeChanges[K value.Key, V, C any](t *Typed[K, V], changes []fsm.Change,
 		if err != nil {
 			continue // K cannot hold the key
 		}
-		visible := t.m.Checker.isVisible(&c)
+		visible := t.m.Checker.filterChange(&c)
 		if !visible {
 			continue
 		}

@@ -49,8 +49,8 @@ func (c *coordinator) plan(ctx context.Context, t *placementTable, cv *clusterVi
 		if t.Rows[i].isPreviousCluster(c.member) {
 			continue
 		}
-		needed := c.needsNewEpoch(ctx, cv, i, &t.Rows[i])
-		if needed {
+		needsEpoch := c.stepPartition(ctx, cv, i, &t.Rows[i])
+		if needsEpoch {
 			cv.needNewEpoch = append(cv.needNewEpoch, i)
 		}
 	}
@@ -69,9 +69,9 @@ func spreadLeaders(want [][]processID, avoid []processID) {
 	}
 }
 
-// needsNewEpoch reports whether partition i must start a new epoch now. If a replica is to move, it first
-// transfers the partition to the new node.
-func (c *coordinator) needsNewEpoch(ctx context.Context, cv *clusterView, i int, r *row) bool {
+// stepPartition tracks the leader of partition i, and transfers a replica that is to move. It reports whether the
+// partition must start a new epoch now.
+func (c *coordinator) stepPartition(ctx context.Context, cv *clusterView, i int, r *row) bool {
 	if cv.isSealed(i, r.Epoch) || slices.ContainsFunc(r.Voters, func(v processID) bool { return !cv.isLive(v) }) {
 		return true
 	}

@@ -214,8 +214,8 @@ func TestOneSealedReplicaForcesNewEpoch(t *testing.T) {
 		"a": {{Epoch: 3, Present: true, IsLeader: true, Used: 1}}, // too large for c
 		"c": {{Epoch: 3, Sealed: true}},
 	}
-	if !c.needsNewEpoch(t.Context(), cv, 0, &row{Row: placement.Row{Epoch: 3, Voters: []processID{"a"}}}) {
-		t.Error("needsNewEpoch = false, want true")
+	if !c.stepPartition(t.Context(), cv, 0, &row{Row: placement.Row{Epoch: 3, Voters: []processID{"a"}}}) {
+		t.Error("stepPartition = false, want true")
 	}
 }
 

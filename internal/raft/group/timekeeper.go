@@ -12,7 +12,7 @@ type timekeeper struct {
 	replica *Replica
 
 	leaderCommit atomic.Pointer[commitSample] // nil until a leader has reported its commit index
-	caughtUp     atomic.Bool                  // applied timestamps are current enough to set the clock; see isRecent
+	caughtUp     atomic.Bool                  // applied timestamps may set the clock; see recordApplied
 }
 
 // observeSnapshot raises the lower bound of the clock to the timestamp of an installed snapshot.
@@ -26,11 +26,11 @@ func (k *timekeeper) observeSnapshot(timestamp int64) {
 
 // observe updates the clock from the timestamp of an applied log entry.
 //
-// While this node catches up, it applies log entries that may be arbitrarily old; see isRecent. Treating
+// While this node catches up, it applies log entries that may be arbitrarily old; see recordApplied. Treating
 // their timestamps as the current time would make expired cache entries visible.
 func (k *timekeeper) observe(timestamp int64, index, term uint64) {
 	r := k.replica
-	recent := k.isRecent(index, term)
+	recent := k.recordApplied(index, term)
 	if !recent {
 		k.observeOldTimestamp(timestamp)
 		return
@@ -65,10 +65,10 @@ func (k *timekeeper) warnIfAhead(timestamp int64) {
 	}
 }
 
-// isRecent reports whether a log entry is known to have been committed after this process started. That is
-// the case if the entry is from the current term, and its index is above a commit index that the leader
-// reported to this node. Once one entry is recent, all later ones are.
-func (k *timekeeper) isRecent(index, term uint64) bool {
+// recordApplied records an applied log entry, and reports whether it is known to have been committed after this
+// process started. That is the case if the entry is from the current term, and its index is above a commit index
+// that the leader reported to this node. Once one entry is recent, all later ones are.
+func (k *timekeeper) recordApplied(index, term uint64) (recent bool) {
 	if k.caughtUp.Load() {
 		return true
 	}
@@ -99,7 +99,7 @@ func (k *timekeeper) isStale(sample *commitSample) bool {
 }
 
 // recordLeaderCommit records a leader's commit index. The clock can be set only once this node has applied an
-// entry above the recorded index; see isRecent. A later sample would have a higher index and delay that, so
+// entry above the recorded index; see recordApplied. A later sample would have a higher index and delay that, so
 // the first sample of a term is kept until it is stale.
 func (k *timekeeper) recordLeaderCommit(term, index uint64) {
 	if sample := k.leaderCommit.Load(); sample == nil || sample.Term != term || k.isStale(sample) {

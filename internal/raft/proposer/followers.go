@@ -33,7 +33,7 @@ type followerPacer struct {
 type laggingFollower struct {
 	matchIndex uint64
 	advancedAt time.Time     // when matchIndex was first seen
-	checkedAt  time.Time     // when areBehind last ran
+	checkedAt  time.Time     // when trackLag last ran
 	waited     time.Duration // for how long it has held submissions back
 }
 
@@ -50,8 +50,8 @@ func (p *followerPacer) record(bytes int) {
 	}
 }
 
-// areBehind reports whether optional submissions must wait for a follower.
-func (p *followerPacer) areBehind() (behind bool) {
+// trackLag records the followers' progress, and reports whether optional submissions must wait for one.
+func (p *followerPacer) trackLag() (behind bool) {
 	if p.required == 0 {
 		return false
 	}

@@ -30,7 +30,7 @@ func TestWaitForFollowerIsBounded(t *testing.T) {
 				const step = 10 * time.Millisecond
 				var waited time.Duration
 				for time.Since(start) < time.Minute {
-					if p.areBehind() {
+					if p.trackLag() {
 						waited += step
 					} else {
 						p.record(markSpacing)

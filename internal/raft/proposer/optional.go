@@ -170,11 +170,11 @@ func (l *leadership) nextBatch() []submission {
 	if waiting == 0 || room <= 0 {
 		return batch
 	}
-	yields := l.yieldsToTransfer()
+	yields := l.trackLogSpace()
 	if yields {
 		return batch
 	}
-	behind := l.followers.areBehind()
+	behind := l.followers.trackLag()
 	if behind {
 		return batch
 	}
@@ -190,9 +190,10 @@ func (l *leadership) nextBatch() []submission {
 	return append(batch, optional...)
 }
 
-// yieldsToTransfer reports whether optional submissions must wait, because they would fill the log and so abort a
-// snapshot transfer. No node could join a full cache during a burst of misses otherwise.
-func (l *leadership) yieldsToTransfer() bool {
+// trackLogSpace records since when the log is scarce. It reports whether optional submissions must wait, because they
+// would fill the log and so abort a snapshot transfer. No node could join a full cache during a burst of misses
+// otherwise.
+func (l *leadership) trackLogSpace() (yields bool) {
 	if !l.cfg.Space.IsScarce() {
 		l.logScarceSince = time.Time{}
 		return false

@@ -12,12 +12,12 @@ func TestWaitForTransferIsBounded(t *testing.T) {
 		l := leadership{Proposer: n.newProposer(nil)}
 		for range 2 {
 			n.scarce = false
-			if l.yieldsToTransfer() {
+			if l.trackLogSpace() {
 				t.Fatal("optional submissions wait although the log has space")
 			}
 			n.scarce = true
 			start := time.Now()
-			for l.yieldsToTransfer() && time.Since(start) < time.Hour {
+			for l.trackLogSpace() && time.Since(start) < time.Hour {
 				time.Sleep(time.Second)
 			}
 			if waited := time.Since(start); waited != maxTransferWait {
