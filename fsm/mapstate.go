@@ -217,7 +217,7 @@ func (s *mapState) clear() {
 	s.cleared = true
 }
 
-// setOptions replaces all options of the map with the effective ones.
+// setOptions replaces all options of the map with those of r.
 func (s *mapState) setOptions(r Registration) {
 	o := r.Declared
 	s.declared = r.isDeclared()

@@ -116,12 +116,12 @@ func (d *driver) listing(p pollResult) quorum.Listing {
 	l := make(quorum.Listing)
 	for _, addr := range d.cfg.Seeds.Recent(lifecycle.ListingWindow) {
 		err := p.errors[addr]
-		moved := new(rpc.MovedError)
+		taken := new(rpc.TakenError)
 		switch outcome := failedResponse(addr, err).Outcome; {
 		case addr == d.metadata.Name || errors.Is(err, rpc.ErrSelf):
 			l[addr] = d.metadata.Name
-		case errors.As(err, &moved):
-			l[addr] = moved.Found
+		case errors.As(err, &taken):
+			l[addr] = taken.Found
 		case outcome != lifecycle.Foreign && outcome != lifecycle.Refused:
 			l[addr] = p.responses[addr].Name
 		}
@@ -159,9 +159,9 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 	})
 	var found []string
 	for _, err := range p.errors {
-		var moved *rpc.MovedError
-		if errors.As(err, &moved) && p.errors[moved.Found] == nil && p.responses[moved.Found].Name == "" {
-			found = append(found, moved.Found)
+		var taken *rpc.TakenError
+		if errors.As(err, &taken) && p.errors[taken.Found] == nil && p.responses[taken.Found].Name == "" {
+			found = append(found, taken.Found)
 		}
 	}
 	maps.Copy(p.responses, d.peers.poll(ctx, found).responses)

@@ -376,7 +376,7 @@ func (p *Partitions) ReplicaStats() health.ReplicaStats {
 		Process: p.processNumber(m),
 		Total:   total,
 		Budget:  p.partitionedBytes(total),
-		Leaving: m.IsOutOfService(),
+		Leaving: m.IsStopping(),
 	}
 	for _, part := range p.All() {
 		h.Replicas = append(h.Replicas, part.status())

@@ -125,7 +125,7 @@ func (g *group) wantApplied(want ...command.Kind) {
 	g.applied = nil
 }
 
-// wantOptions checks the effective options of a map.
+// wantOptions checks the options of a map.
 func (g *group) wantOptions(id fsm.MapID, want ...command.Option) {
 	g.t.Helper()
 	got := g.state.Registry.Registration(id).Declared

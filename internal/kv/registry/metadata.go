@@ -60,7 +60,7 @@ func (g *metadataGroup) retire(ctx context.Context, processes []command.Process,
 	return err
 }
 
-// pushOptions sends a partitioned map's effective options to partition p, with the limits divided by the
+// pushOptions sends a partitioned map's options to partition p, with the limits divided by the
 // number of partitions n.
 func (g *metadataGroup) pushOptions(ctx context.Context, id fsm.MapID, p Partition, n int) error {
 	cluster := g.node.Cluster()

@@ -67,7 +67,7 @@ func (m *Machine) judgeQuorum(s *survey) {
 	}
 	isDeadlocked := s.presumeLost(voters)
 	count := s.countVoters(m.cluster, voters)
-	awaitsSilent := m.awaitSilent(s, voters, safeDecision(count) != quorum.Wait)
+	awaitsSilent := m.awaitSilent(s, voters, finalDecision(count) != quorum.Wait)
 	switch decision := count.Decide(!awaitsSilent); {
 	case count.Unresponsive == 0 && s.isUncommitted(voters): // no surviving voter has received a log
 		m.abandon(s, voters)

@@ -52,15 +52,15 @@ func (s *survey) awaitsVote(r Peer) bool {
 	return r.Cluster != 0 && slices.Contains(r.Voters, s.cfg.Self)
 }
 
-// safeDecision is the rule in the package comment, with all waits over: recover only if no acknowledged write is lost.
-func safeDecision(c quorum.Voters) quorum.Decision { return c.Decide(true) }
+// finalDecision is the rule in the package comment, with all waits over.
+func finalDecision(c quorum.Voters) quorum.Decision { return c.Decide(true) }
 
 // isViable reports whether the cluster of member may still elect a leader or recover. Only its members give up on a
 // silent voter, because they alone have waited for it.
 func (s *survey) isViable(member Peer) bool {
 	c := s.countVoters(member.Cluster, member.Voters)
 	c.Unresponsive = 0
-	return safeDecision(c) != quorum.Abandon
+	return finalDecision(c) != quorum.Abandon
 }
 
 // countVoters classifies the voters of a cluster as lost, unresponsive or alive.
@@ -258,7 +258,7 @@ func (s *survey) presumeLost(voters []transport.NodeID) (isDeadlocked bool) {
 	if s.isDeadlocked(voters) {
 		return true
 	}
-	if safeDecision(s.countVoters(s.cluster, voters)) != quorum.Recover {
+	if finalDecision(s.countVoters(s.cluster, voters)) != quorum.Recover {
 		s.presumedLost = s.deadVoters(s.isGone)
 	}
 	return false

@@ -299,16 +299,16 @@ func (p *Pool) touch(pr *peer) bool {
 // isDialer reports whether this node is the one that opens the shared connection to addr.
 func (p *Pool) isDialer(addr string) bool { return p.cfg.Addr < addr }
 
-// MovedError wraps [ErrMoved]. Found is the name of the node that responded instead of the expected one.
-type MovedError struct{ Found string }
+// TakenError wraps [ErrMoved]. Found is the name of the node that responded instead of the expected one.
+type TakenError struct{ Found string }
 
 // Error names the node that responded.
-func (e *MovedError) Error() string {
+func (e *TakenError) Error() string {
 	return fmt.Sprintf("%v; its address is now used by %s", ErrMoved, e.Found)
 }
 
 // Unwrap returns [ErrMoved].
-func (e *MovedError) Unwrap() error { return ErrMoved }
+func (e *TakenError) Unwrap() error { return ErrMoved }
 
 // errAlias is returned if the name of the dialed node is not the dialed address. The pool has recorded the
 // alias, so a retry reaches the node by its name.
@@ -368,7 +368,7 @@ func (p *Pool) dial(pr *peer) error {
 			p.aliases[pr.addr] = alias{addr, time.Now()}
 		}
 		if pr.isAdvertised {
-			return fmt.Errorf("%w: %s %w", ErrUnreachable, pr.addr, &MovedError{Found: addr})
+			return fmt.Errorf("%w: %s %w", ErrUnreachable, pr.addr, &TakenError{Found: addr})
 		}
 		return errAlias
 	case p.isDialer(addr) && connSeq == 0:
