@@ -138,7 +138,7 @@ func failedResponse(addr string, err error) lifecycle.Response {
 		r.Outcome = lifecycle.Refused
 	case isRejected && rejected.Reason == transport.NotReady, errors.As(err, new(*rpc.RejectedError)):
 		r.Outcome = lifecycle.Restarting
-	case errors.Is(err, rpc.ErrMoved), errors.Is(err, rpc.ErrSelf), errors.Is(err, rpc.ErrDuplicateAddress):
+	case errors.As(err, new(*rpc.TakenError)), errors.Is(err, rpc.ErrSelf), errors.Is(err, rpc.ErrDuplicateAddress):
 		r.Outcome = lifecycle.Taken
 	case isRejected && rejected.Reason == transport.WrongClusterName, errors.As(err, &foreign):
 		r.Outcome = lifecycle.Foreign

@@ -90,8 +90,6 @@ var (
 	ErrHandshake = errors.New("RPC handshake failed")
 	// ErrDuplicateAddress is returned if the peer advertises the same address as this node.
 	ErrDuplicateAddress = errors.New("another process has the same address as this node")
-	// ErrMoved is returned if a different node now responds at the peer's address.
-	ErrMoved = errors.New("has moved")
 	// ErrSelf is returned if an address leads to this node itself.
 	ErrSelf = errors.New("dialed self")
 

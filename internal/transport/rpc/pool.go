@@ -299,16 +299,11 @@ func (p *Pool) touch(pr *peer) bool {
 // isDialer reports whether this node is the one that opens the shared connection to addr.
 func (p *Pool) isDialer(addr string) bool { return p.cfg.Addr < addr }
 
-// TakenError wraps [ErrMoved]. Found is the name of the node that responded instead of the expected one.
+// TakenError is returned if a different node now responds at the peer's address. Found is the name of that node.
 type TakenError struct{ Found string }
 
 // Error names the node that responded.
-func (e *TakenError) Error() string {
-	return fmt.Sprintf("%v; its address is now used by %s", ErrMoved, e.Found)
-}
-
-// Unwrap returns [ErrMoved].
-func (e *TakenError) Unwrap() error { return ErrMoved }
+func (e *TakenError) Error() string { return "address is now used by " + e.Found }
 
 // errAlias is returned if the name of the dialed node is not the dialed address. The pool has recorded the
 // alias, so a retry reaches the node by its name.
@@ -368,7 +363,7 @@ func (p *Pool) dial(pr *peer) error {
 			p.aliases[pr.addr] = alias{addr, time.Now()}
 		}
 		if pr.isAdvertised {
-			return fmt.Errorf("%w: %s %w", ErrUnreachable, pr.addr, &TakenError{Found: addr})
+			return fmt.Errorf("%w: %s: %w", ErrUnreachable, pr.addr, &TakenError{Found: addr})
 		}
 		return errAlias
 	case p.isDialer(addr) && connSeq == 0:
