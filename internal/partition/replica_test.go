@@ -72,7 +72,6 @@ func (p *process) boot(dir string) {
 	}
 	p.member = membership.New(membership.Config{
 		Settings: membership.Settings{MaxVoters: 1, Seeds: discovery.NewSeeds(discovery.Host{}, nil)},
-		Address:  p.name,
 		Pool:     p.node.Pool,
 		Log:      p.log,
 		Process:  new(membership.Process),
