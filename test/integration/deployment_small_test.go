@@ -275,6 +275,50 @@ func TestRejectingFirewallSplitsPairOnlyWithQuorumOfOne(t *testing.T) {
 	}
 }
 
+// A firewall cuts the leader off from its followers. If the first has been demoted by the time that it reaches the
+// second, the others are a pair.
+func TestRejectingFirewallSplitsThreePodsOnlyAsPair(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		quorum  int
+		gap     time.Duration
+		isSplit bool
+	}{
+		{quorum: 1},
+		{quorum: 1, gap: 5 * time.Second, isSplit: true},
+		{quorum: 2, gap: 5 * time.Second},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newAutoscaled(t)
+			a.list(3)
+			var enabled atomic.Bool
+			for _, name := range pods(1, 3) {
+				network := rejectingFirewall{a.Net().Node(name), &enabled}
+				a.Start(name, imdgo.WithBootstrapQuorum(tt.quorum), imdgo.WithNetwork(network))
+			}
+			a.WaitReady()
+			leader := a.Leader()
+			ok(t, leader.Cache.Set("before", "kept"))
+
+			enabled.Store(true)
+			for _, n := range a.Followers() {
+				a.Net().Reset(leader.Name, n.Name)
+				time.Sleep(tt.gap)
+			}
+			time.Sleep(recoveryPause)
+			err := leader.Cache.Set("during", "alone")
+			if isSplit := err == nil; isSplit != tt.isSplit {
+				t.Errorf("quorum %d, gap %v: Set on the former leader = %v", tt.quorum, tt.gap, err)
+			}
+
+			enabled.Store(false)
+			time.Sleep(2 * recoveryPause)
+			wantOneWritableCluster(t, a.Cluster)
+			wantGet(t, "before", "kept", a.Nodes()...)
+		})
+	}
+}
+
 func TestNodeThatFindsNoClusterSaysWhy(t *testing.T) {
 	t.Parallel()
 	for _, seeds := range [][]string{{"dns:shop"}, pods(1, 3)} {
