@@ -143,7 +143,8 @@ func (p *promise) check(s *survey) promiseStatus {
 // isBootstrapperGone reports whether to give up on a bootstrapper that does not respond as itself.
 func (p *promise) isBootstrapperGone(s *survey) bool {
 	o := s.at(p.to.Name()).Outcome
-	hasExited := o == Responded || (o == Refused && s.now.Sub(p.refusedSince) >= refusedTimeout)
+	refuses := o == Refused && s.now.Sub(p.refusedSince) >= refusedTimeout
+	hasExited := o == Responded || refuses || s.isDisplaced(p.to)
 	if s.now.Sub(p.silentSince) >= silenceTimeout {
 		return hasExited || p.silenceIsConclusive(s)
 	}

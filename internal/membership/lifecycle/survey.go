@@ -88,7 +88,7 @@ func (s *survey) isLost(cluster transport.ClusterID, voter transport.NodeID) boo
 	case r.Reserved == voter.Incarnation() && r.Outcome == Responded: // it has yet to start
 		return false
 	case r.Outcome == Foreign: // another deployment took over its address
-		return r.ID.Incarnation() != voter.Incarnation() && !s.cfg.Durable
+		return s.isDisplaced(voter)
 	case r.Outcome != Responded: // it may run behind a network partition
 		return false
 	case r.ID.Incarnation() != voter.Incarnation(): // it restarted, or another node took over its address
@@ -98,6 +98,12 @@ func (s *survey) isLost(cluster transport.ClusterID, voter transport.NodeID) boo
 	default: // it promised, but then entered another cluster, or ignores this node and so never will enter its own
 		return r.Cluster != 0 || (cluster == s.cluster && slices.Contains(r.Ignored, s.cfg.Self.Incarnation()))
 	}
+}
+
+// isDisplaced reports whether a node has exited for good, because one of another deployment has its address.
+func (s *survey) isDisplaced(id transport.NodeID) bool {
+	r := s.at(id.Name())
+	return r.Outcome == Foreign && r.ID.Incarnation() != id.Incarnation() && !s.cfg.Durable
 }
 
 // isSilent reports whether addr may belong to a node that holds a log, but did not respond. With a data directory, a
