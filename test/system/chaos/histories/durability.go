@@ -79,6 +79,13 @@ func (s *service) recordRemoval(id string) {
 	s.removed[id] = time.Since(s.start)
 }
 
+// recordJoin records that the leader has added a member, which may have been removed before.
+func (s *service) recordJoin(id string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.removed, id)
+}
+
 // checkLostWrites returns a violation if an entry is missing that must have survived. Call it after the
 // service has recovered.
 func (s *service) checkLostWrites() string {

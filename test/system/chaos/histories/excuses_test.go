@@ -265,6 +265,13 @@ func TestLostWriteExcuses(t *testing.T) {
 			r.lose(at, r.a, r.b)
 			r.see(at, r.a, r.b, r.c)
 		}},
+		{"the voters were removed, and added again", true, func(r *record) {
+			r.removed["a1"], r.removed["b1"] = at-sec, at-sec
+			r.recordJoin("a1")
+			r.recordJoin("b1")
+			r.lose(at, r.a, r.b)
+			r.see(at, r.a, r.b, r.c)
+		}},
 		{"the majority belonged to another cluster", false, func(r *record) {
 			r.form("2", "", 55*sec, r.a)
 			r.lose(at, r.a)

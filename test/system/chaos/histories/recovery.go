@@ -1,8 +1,12 @@
 package histories
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"time"
+
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // recordRecovery records when all services had recovered from the last event, if they have. From then on, that event
@@ -24,6 +28,7 @@ func (s *service) recoveredAt(since time.Duration) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at := since
+	running := map[string]string{} // the IDs, by name
 	for n := range s.running {
 		i := slices.IndexFunc(s.writes, func(w write) bool {
 			return w.node == n && w.from > since && w.cluster == s.writes[len(s.writes)-1].cluster
@@ -32,6 +37,26 @@ func (s *service) recoveredAt(since time.Duration) time.Duration {
 			return forever
 		}
 		at = max(at, s.writes[i].to)
+		running[transport.TrimIncarnation(s.writes[i].id)] = s.writes[i].id
 	}
-	return at
+	if len(running) < len(s.running) { // a process has taken a seed's name through a stale record, and is still a fault
+		return forever
+	}
+	return max(at, s.replicasAwaitedUntil(running))
+}
+
+// replicasAwaitedUntil returns until when two members with data directories were down and not removed, or 0. They may
+// hold both replicas of a partition, which then waits for them. The caller holds mu.
+func (s *service) replicasAwaitedUntil(running map[string]string) time.Duration {
+	removals := map[string]time.Duration{}
+	for _, w := range s.writes {
+		isDown := running[transport.TrimIncarnation(w.id)] != w.id
+		if isDown && w.cluster == s.writes[len(s.writes)-1].cluster {
+			removals[w.id] = cmp.Or(s.removed[w.id], forever)
+		}
+	}
+	if !s.durable || len(removals) < 2 {
+		return 0
+	}
+	return slices.Sorted(maps.Values(removals))[len(removals)-2]
 }

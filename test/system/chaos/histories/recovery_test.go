@@ -24,3 +24,33 @@ func TestRecoveryNeedsAWriteOnEachNode(t *testing.T) {
 		}
 	}
 }
+
+func TestFaultsThatOutlastTheirEvent(t *testing.T) {
+	const promptly = 11*sec + time.Millisecond
+	for name, c := range map[string]struct {
+		durable bool
+		down    int
+		want    time.Duration
+	}{
+		"two members are down":               {false, 2, promptly},
+		"one with a data directory is down":  {true, 1, promptly},
+		"two with data directories are down": {true, 2, forever},
+	} {
+		r := autoscaledRecord()
+		r.durable = c.durable
+		r.write("1", span{sec, 20 * sec}, r.a, r.b, r.c, r.d, r.e)
+		for _, n := range []*node{r.d, r.e}[:c.down] {
+			delete(r.running, n)
+		}
+		if got := r.recoveredAt(10 * sec); got != c.want {
+			t.Errorf("%s: recovered at %v, want %v", name, got, c.want)
+		}
+	}
+
+	r := autoscaledRecord()
+	r.e.name = r.d.name
+	r.write("1", span{sec, 20 * sec}, r.a, r.b, r.c, r.d, r.e)
+	if got := r.recoveredAt(10 * sec); got != forever {
+		t.Errorf("two processes have one name: recovered at %v", got)
+	}
+}
