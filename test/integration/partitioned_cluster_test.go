@@ -331,6 +331,7 @@ func TestCloseAndLeaveHandOverLeadershipAndReplicas(t *testing.T) {
 				ok(t, observer.Cluster().TransferLeadership(ctx, departing))
 
 				depart(c)
+				synctest.Wait() // for the votes in flight; no time passes
 				isLeader := func(n *imdgotest.Node) bool { return n.Cache.Stats().Role == monitor.RoleLeader }
 				if !slices.ContainsFunc(c.Nodes(), isLeader) {
 					t.Error("the leader has stopped without a successor")
