@@ -224,7 +224,7 @@ func TestMemberMissesUpgrade(t *testing.T) {
 	premature := build("premature", checkout, "-tags", "nextversion", patch(t, "internal/membership/upgrade/upgrade.go",
 		"allReported && time.Since(u.lastDowngrade) > upgradeBackoff\n"+
 			"\tif !mayUpgrade {\n\t\treturn\n\t}\n"+
-			"\tif u.peers.AnnounceUpgrade(ctx, member.Protocol) {",
+			"\tannounced := u.peers.AnnounceUpgrade(ctx, member.Protocol)\n\tif announced {",
 		"(allReported || true)\n\tif mayUpgrade {"))
 	c := newCluster(t, 3, true)
 	c.run(older, c.nodes...)
