@@ -20,7 +20,10 @@ func (m *Machine) stepLeaderless(e Event) {
 	switch e := e.(type) {
 	case Tick:
 		changed := m.followRaft(e)
-		if changed || m.since(m.leaderlessSince) < leaderlessPollDelay {
+		// A new node cannot discover a voter that DNS does not list, and awaits contact only for contactTimeout.
+		isUnlistedVoter := m.cfg.Dynamic && m.isVoter() && !slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name())
+		isPollDue := isUnlistedVoter || m.since(m.leaderlessSince) >= leaderlessPollDelay
+		if changed || !isPollDue {
 			return
 		}
 		also := m.memberTargets()
