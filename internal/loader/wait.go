@@ -222,7 +222,8 @@ type joinedLoad struct {
 //
 // Another node may have removed a key after its load started, without this node knowing yet. Before a
 // request uses a running load, it therefore checks with the leader whether the key has changed. If the leader does
-// not respond, the request uses the load only if it started within the map's MaxStaleness.
+// not respond, the request uses the load only if it started within the map's MaxStaleness. Without a replica, it
+// must also have started during an outage, because the node has seen none of the invalidations before that.
 func (r *request) confirm(all []joinedLoad) {
 	if len(all) == 0 {
 		return
@@ -231,12 +232,14 @@ func (r *request) confirm(all []joinedLoad) {
 	timeout := r.allowance.timeout()
 	panics.ForEach(split(all), func(_ int, batch []joinedLoad) error {
 		changes, confirmed := batch[0].shard.LatestChanges(r.ctx, timeout, keysOf(batch), r.isEventual())
+		hasReplica := r.replicated || batch[0].shard.Period().HasReplica
 		r.group.mu.Lock()
 		defer r.group.mu.Unlock()
 		for i, j := range batch {
 			changed := changes.Changed != nil && changes.Changed[i] > j.load.baseVersion.Load()
 			age := r.group.host.Since(j.load.start)
-			isRecent := confirmed || age < r.maxStaleness()
+			mayLackChanges := !hasReplica && j.load.outage == 0
+			isRecent := confirmed || (age < r.maxStaleness() && !mayLackChanges)
 			mustReload := r.outer != nil && r.loadPrecedesGap(j.shard, age)
 			if isRecent && !changed && !mustReload {
 				j.version = changes.Version

@@ -105,3 +105,34 @@ func TestFailedLoadDoesNotReleaseNextLease(t *testing.T) {
 		}
 	})
 }
+
+// A key is invalidated during a slow load, and then the node is cut off. Without a replica of the key's partition, it
+// cannot tell whether that load is stale, so a later caller must not join it.
+func TestIsolatedNodeWithoutReplicaJoinsNoEarlierLoad(t *testing.T) {
+	testtier.Standard(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		reader := c.Followers()[0]
+		m := openPartitioned[int](t, reader.Cache, "m")
+		ok(t, m.Set(ctx, "first", 0))
+		keys := manyKeys("k", 20)
+		loadOld := func(context.Context, string) (int, error) {
+			time.Sleep(3 * time.Second)
+			return 1, nil
+		}
+		var callers sync.WaitGroup
+		for _, key := range keys {
+			callers.Go(func() { _, _ = m.GetOrLoad(ctx, key, loadOld) })
+		}
+		time.Sleep(time.Second)
+		ok(t, openPartitioned[int](t, c.Leader().Cache, "m").Invalidate(ctx, keys...))
+		time.Sleep(100 * time.Millisecond) // the lag of a partition's followers
+		c.Isolate(reader.Name)
+		defer c.Heal()
+		for _, key := range keys {
+			callers.Go(func() { wantResults(t, result(m.GetOrLoad(ctx, key, loadValue(2))), "2 <nil>") })
+		}
+		callers.Wait()
+	})
+}
