@@ -9,6 +9,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
+// replicaWait is how long a partition waits for unreachable replicas without data directories.
+const replicaWait = 3 * time.Second
+
 // recordRecovery records when all services had recovered from the last event, if they have. From then on, that event
 // explains no failed call.
 func (w *world) recordRecovery(lastEvent time.Time) {
@@ -17,7 +20,7 @@ func (w *world) recordRecovery(lastEvent time.Time) {
 	for _, s := range w.services {
 		latest = max(latest, s.recoveredAt(since))
 	}
-	if latest != forever {
+	if since < latest && latest != forever { // without a running node, no write has shown anything
 		w.faults.Recovered(w.start.Add(latest))
 	}
 }
@@ -42,11 +45,15 @@ func (s *service) recoveredAt(since time.Duration) time.Duration {
 	if len(running) < len(s.running) { // a process has taken a seed's name through a stale record, and is still a fault
 		return forever
 	}
-	return max(at, s.replicasAwaitedUntil(running))
+	awaitedUntil := s.replicasAwaitedUntil(running)
+	if !s.durable {
+		awaitedUntil = min(awaitedUntil, since+replicaWait)
+	}
+	return max(at, awaitedUntil)
 }
 
-// replicasAwaitedUntil returns until when two members with data directories were down and not removed, or 0. They may
-// hold both replicas of a partition, which then waits for them. The caller holds mu.
+// replicasAwaitedUntil returns until when two members were down and not removed, or 0. They may hold both replicas of
+// a partition, which then waits for them. The caller holds mu.
 func (s *service) replicasAwaitedUntil(running map[string]string) time.Duration {
 	removals := map[string]time.Duration{}
 	for _, w := range s.writes {
@@ -55,7 +62,7 @@ func (s *service) replicasAwaitedUntil(running map[string]string) time.Duration 
 			removals[w.id] = cmp.Or(s.removed[w.id], forever)
 		}
 	}
-	if !s.durable || len(removals) < 2 {
+	if len(removals) < 2 {
 		return 0
 	}
 	return slices.Sorted(maps.Values(removals))[len(removals)-2]

@@ -32,7 +32,7 @@ func TestFaultsThatOutlastTheirEvent(t *testing.T) {
 		down    int
 		want    time.Duration
 	}{
-		"two members are down":               {false, 2, promptly},
+		"two members are down":               {false, 2, 10*sec + replicaWait},
 		"one with a data directory is down":  {true, 1, promptly},
 		"two with data directories are down": {true, 2, forever},
 	} {
