@@ -144,6 +144,21 @@ func TestOneOfTwoPodsContinuesAloneWithQuorumOfOne(t *testing.T) {
 	})
 }
 
+// The leader takes a moment to notice that it has lost its quorum, so the new process requests to join it. The recovery
+// must not wait for that request to time out, and for the next incarnation to await contact, which takes 7.5 s.
+func TestFollowerOfPairRestartsAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := newDeployment(t, 2)
+		follower := d.Followers()[0].Name
+		d.Kill(follower)
+		restarted := d.Restart(follower)
+		if err := restarted.Cache.WaitReady(within(t, 6*time.Second)); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestThirdPodReplacesOneOfTwoThatCannotRestart(t *testing.T) {
 	t.Parallel()
 	forEachPod(t, manifest{replicas: 2, quorum: 2}, func(d *kubeDeployment, pod int) {

@@ -56,7 +56,7 @@ func (m *Machine) stepDiscovering(e Event) {
 		m.inSeeds = e.FoundSelf
 		s := m.survey(&e)
 		if r, ok := s.find(s.followsOtherLeader); ok {
-			// If this node's predecessor led a pair, there will be no next leader, and a join would only time out.
+			// If this node's predecessor led a pair, there will be no next leader to admit it.
 			ledPair := r.Leader.Name() == m.cfg.Self.Name() && len(r.Voters) == 2
 			if !ledPair {
 				m.join(r)

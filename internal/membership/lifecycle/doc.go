@@ -33,7 +33,7 @@
 //	Resuming       Stopped        another did
 //	Joining        CatchingUp     it knows a leader
 //	Joining        Leaderless     it knows no leader, and is in the configuration, or was until the last entries
-//	Joining        Stopped        no leader makes contact, or the bootstrapper is gone
+//	Joining        Stopped        no leader makes contact, the bootstrapper is gone, or its cluster was replaced
 //	CatchingUp     Active         it holds the state and the time, and is a voter or not needed as one
 //	CatchingUp     Leaderless     it loses the leader
 //	CatchingUp     Joining        it loses the leader, and is not in the configuration
@@ -75,7 +75,7 @@
 // of them can win an election. That takes a crash during a change of configuration.
 //
 // A survivor serves its stale entries until it abandons the cluster. Nodes that restart while it still reports a
-// leader may first join the dead cluster, and time out after 5 s.
+// leader may first join the dead cluster. They then take part in its recovery, or else time out after 5 s.
 //
 // # Rounds
 //

@@ -111,10 +111,13 @@ func (m *Machine) stepJoining(e Event) {
 		s := m.survey(&e)
 		madeProgress := m.local.Leader != "" || m.isMember() // Raft did, during the poll
 		hasSilentMember := slices.ContainsFunc(names(m.local.Members), s.isSilent)
+		wasReplaced := m.trackSuccessor(s)
 		switch r, ok := s.find(s.followsOwnLeader); {
 		case ok:
 			m.join(r)
 		case madeProgress:
+		case wasReplaced:
+			m.restart(ErrReplaced)
 		case s.any(func(r Peer) bool { return s.isNeededBy(r) && s.isViable(r) }):
 			// A restart would count as the loss of a voter, and could make that member drop its data.
 			m.role.awaited = len(m.local.Voters) > 0

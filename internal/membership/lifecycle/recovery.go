@@ -133,13 +133,11 @@ func (m *Machine) abortRecovery(err error) {
 	m.abortAttempt(Leaderless, err.Error())
 }
 
-// requestConsent requests the consent of every node of the cluster that responds. That includes nodes with a log that
-// this node's configuration does not list, because the configuration may be stale. It fails without a request if the
-// outcome is clear, because a consent suspends voting.
+// requestConsent requests the consent of every node of the cluster that responds. That includes nodes that this node's
+// configuration does not list: it may be stale, and a node that was never admitted can take part in no other way. It
+// fails without a request if the outcome is clear, because a consent suspends voting.
 func (m *Machine) requestConsent(s *survey) error {
-	members := s.peers(func(r Peer) bool {
-		return r.Cluster == m.cluster && (len(r.Voters) > 0 || slices.Contains(m.local.Members, r.ID))
-	})
+	members := s.peers(func(r Peer) bool { return r.Cluster == m.cluster })
 	// With a common order, competitors meet early.
 	sort.Slice(members, func(i, j int) bool { return members[i].ID.Name() < members[j].ID.Name() })
 	// In this mode, any newer log may hold an acknowledged write, even that of a non-voter without the state.

@@ -39,6 +39,7 @@ func TestRecoveryNeedsNodeWithNewerLog(t *testing.T) {
 func TestConsentRecipients(t *testing.T) {
 	s := newSubject("abcde", a1, b1, newID("x", 1), newID("y", 1), newID("z", 1))
 	newer := protocol.LogPosition{Term: 2}
+	f1 := newID("f", 1)
 	s.send(ForceRecovery{})
 	s.send(LeaderProbed{})
 	actions := s.send(Polled{Responses: []Response{
@@ -47,9 +48,9 @@ func TestConsentRecipients(t *testing.T) {
 		s.response(c1, Peer{Cluster: 7, Voters: []transport.NodeID{c1}, LastLog: newer, Leader: a1}),
 		s.response(a1, Peer{Cluster: 7}), // a member without a log
 		s.response(e1, Peer{Cluster: 6, Voters: []transport.NodeID{e1}}),
-		s.response(newID("f", 1), Peer{Cluster: 7}),
+		s.response(f1, Peer{Cluster: 7}), // it was never admitted
 	}})
-	expect(t, "recipients", first[RequestConsent](actions).To, []transport.NodeID{a1, c1, d1})
+	expect(t, "recipients", first[RequestConsent](actions).To, []transport.NodeID{a1, c1, d1, f1})
 	expect(t, "suspension of voting", first[SuspendVoting](actions).For, consentTTL)
 }
 
