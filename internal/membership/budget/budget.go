@@ -179,7 +179,8 @@ func (t *Tracker) ShrinkToFit(ctx context.Context, metadata *group.Replica, id t
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("entries use %d bytes, more than the node's budget of %d", account.Used, bytes)
+			return fmt.Errorf("timed out applying the node's memory budget of %d bytes; entries use %d", bytes,
+				account.Used)
 		case <-time.After(shrinkPollInterval):
 		}
 	}
