@@ -3,7 +3,10 @@ package partition
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/placement"
 )
@@ -45,5 +48,23 @@ func TestFailoverComesBeforeSlowNode(t *testing.T) {
 		if needed := newClusterView(members, nil).requiredSlowMembers(table); len(needed) != want {
 			t.Errorf("with voters %v, requiredSlowMembers() = %v, want %d members", voters, needed, want)
 		}
+	}
+}
+
+// A wrong report must not exhaust the range of time, because the cluster time never goes back.
+func TestClusterTimeFollowsPartitionOnlyWithinHalfItsRange(t *testing.T) {
+	for timestamp, want := range map[int64]bool{command.MaxTime / 2: true, command.MaxTime/2 + 1: false} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newTestCluster(t)
+			clock := c.metadata.member.Metadata().Clock()
+			synctest.Wait() // for the first log entry, which makes the time known
+			table := &placementTable{Rows: make([]row, 1)}
+			replicas := map[processID][]health.Replica{"a": {{IsLeader: true, Timestamp: timestamp}}}
+			c.leader.advanceClock(table, &clusterView{replicas: replicas})
+			if followed := clock.Now() >= timestamp; followed != want {
+				t.Errorf("after a report of %v, the cluster time is %v", time.Duration(timestamp),
+					time.Duration(clock.Now()))
+			}
+		})
 	}
 }
