@@ -36,7 +36,7 @@ var origins = []struct {
 	{"two of three voters lost", "cluster abc; restart bc; raft a; round a; skip 3s", 3, 6},
 	{"one of two pods exited", "new dns=1; dns ab; cluster ab; kill b; raft a; round a; skip 3s", 4, 7},
 	{"a restarted pod joins too late", "new dns=2; dns abc; cluster ab; restart b; round b; start c; raft a; " +
-		"round a; skip 3s", 4, 6},
+		"round a; skip 3s", 3, 5},
 	{"a second pod joins", "new dns=1; dns a; cluster a; dns ab; start b; round b; raft a", 4, 7},
 	{"a third pod replaces one", "new dns=2; dns abc; cluster ab; kill b; start c; raft a; round a; skip 3s", 3, 6},
 	{"firewall between two pods", "new dns=2; dns abc; cluster ab; reject a b; start c; raft ab; round ab; " +
