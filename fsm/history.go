@@ -24,7 +24,6 @@ type KeyState struct {
 	// [History.Track]), it is only an upper bound, because removals are recorded in slots that several keys
 	// share. The end of a [Gap] counts as a removal of every key.
 	Changed uint64
-	Removed uint64 // like Changed, but ignores writes
 	Now     uint64 // version of the latest write to any key
 }
 
@@ -41,7 +40,7 @@ func (h *History) keyState(name, key string) KeyState {
 		removed = exact
 	}
 	removed = max(removed, h.state.coverage.gapVersion())
-	k := KeyState{Changed: max(removed, written), Removed: removed, Now: h.state.version}
+	k := KeyState{Changed: max(removed, written), Now: h.state.version}
 	if e != nil {
 		k.Value = e.Value()
 	}

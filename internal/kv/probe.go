@@ -90,14 +90,6 @@ func (m *Map) Probe(ctx context.Context, deadline time.Time, hits []Hit) (respon
 	return err == nil
 }
 
-// FindLocal returns the entry under key that [Typed.Get] finds, even if it is foreign or needs a reload.
-func (m *Map) FindLocal(key string) (group.Entry, bool) {
-	if !m.isCurrent() {
-		return group.Entry{}, false
-	}
-	return m.local.Peek(key)
-}
-
 // Peek returns the entry under key in this node's replica, however stale that is. It disregards an entry that has
 // expired, or whose invalidation is pending.
 func (s *Shard) Peek(key string) (e group.Entry, ok bool) {

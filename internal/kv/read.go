@@ -61,6 +61,9 @@ func (m *Map) read(ctx context.Context, key Key, opts ReadOptions) (h Hit, err e
 	if m.IsReplicated() && isEventual && !m.Store.node.IsServing() {
 		return h, m.Store.Err()
 	}
+	if m.IsReplicated() { // a value has no version before it is stored
+		m.awaitStore(ctx, key)
+	}
 	h.Entry, err = h.Shard.lookup(ctx, key.Encoded, g)
 	if m.IsReplicated() && !isEventual && err == nil {
 		m.Store.ensureServing(ctx)

@@ -10,16 +10,14 @@ import (
 // maxTagLength is the maximum length of a tag, in bytes.
 const maxTagLength = 255
 
-// encodeTags encodes the tags of an entry, and checks them. It returns the encoded tags even with an error, because a
-// loaded value that cannot be stored is still returned to the callers that share its load, and they must check its
-// tags for invalidations.
+// encodeTags encodes the tags of an entry, and checks them.
 func encodeTags(names []string) (command.Tags, error) {
 	tags := command.NewTags(names)
 	if err := checkTagNames(names); err != nil {
-		return tags, err
+		return nil, err
 	}
 	if tags.Len() > command.MaxTags {
-		return tags, fmt.Errorf("%w: %d tags (max %d)", errs.ErrTooLarge, tags.Len(), command.MaxTags)
+		return nil, fmt.Errorf("%w: %d tags (max %d)", errs.ErrTooLarge, tags.Len(), command.MaxTags)
 	}
 	return tags, nil
 }

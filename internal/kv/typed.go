@@ -140,7 +140,7 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 		found = t.table.Find(t.kind, k)
 	}
 	if found.Value == nil {
-		return t.miss()
+		return t.getPending(k, v)
 	}
 
 	// 3. Check the expiry. An entry is due if it has expired, or needs a renewal. GetOrLoad also checks for doubt.
@@ -148,7 +148,7 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 	if due {
 		found = t.recheckExpiry(found)
 		if found.Value == nil {
-			return t.miss()
+			return t.getPending(k, v)
 		}
 	}
 	if t.missesDoubtful && t.mayNeedReload(found.Entry, found.Value) {
@@ -162,7 +162,7 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 		*v = shared.value
 	} else if err := t.decodeAndShare(t.table, found, v); err != nil {
 		t.m.Checker.WarnUnreadable(err)
-		return t.miss()
+		return t.getPending(k, v)
 	}
 
 	// 5. Record the read.
@@ -170,6 +170,24 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 		t.m.renewer.renewLocal(t.m.local, found.Entry, found.Value)
 	}
 	t.table.MarkRead(found.Entry)
+	t.hits.add()
+	return true
+}
+
+// getPending completes a [Typed.Get] that has found no readable entry, with a value that this node has just loaded.
+func (t *Typed[K, V]) getPending(key string, v *V) bool {
+	if t.callerCountsMisses || !t.m.Shared.observed.Load() {
+		return t.miss()
+	}
+	format, data, found := t.m.findPending(key)
+	if !found {
+		return t.miss()
+	}
+	decoded, err := t.decodeFormat(format, data)
+	if err != nil {
+		return t.miss()
+	}
+	*v = decoded
 	t.hits.add()
 	return true
 }

@@ -11,9 +11,8 @@ import (
 func TestGoldenMessages(t *testing.T) {
 	golden.Method(t, "batch", methodBatch)
 	golden.Method(t, "await-load", methodAwaitLoad)
-	golden.Method(t, "renew-load", methodRenewLoad)
 	golden.Method(t, "acquire-update", methodAcquireUpdate)
 	golden.Method(t, "release-update", methodReleaseUpdate)
 	golden.Method(t, "check-tags", methodCheckTags)
-	golden.Bytes(t, "numbers", fmt.Appendln(nil, rpc.KindLease, Denied, Granted, Busy, Found, Absent))
+	golden.Bytes(t, "numbers", fmt.Appendln(nil, rpc.KindLease, Denied, Granted, Busy, Found))
 }

@@ -52,119 +52,135 @@ func (l leader) want(r Result, want Status) {
 	}
 }
 
-func (l leader) request(by uint64) Result {
-	return l.acquire(&acquire{keySet: k, MaxAge: time.Minute}, by)
+// request requests the lease for the first load of a process.
+func (l leader) request(by uint64) Result { return l.replace(0, by) }
+
+// replace is request for a load that replaces the entry with version old.
+func (l leader) replace(old, by uint64) Result { return l.acquire(&acquire{k, []uint64{old}}, by) }
+
+// wantBusy checks what a node learns that has been waiting since the given time.
+func (l leader) wantBusy(since time.Time, want bool) {
+	l.Helper()
+	busy, next := l.poll(&k, since)
+	if busy[0] != want || (next.signal != nil) != want {
+		l.Errorf("got busy = %t and wakeup %v, want busy = %t", busy[0], next, want)
+	}
 }
 
-func (l leader) poll(by uint64, since time.Time, hedge bool) Result {
-	r, _ := l.await(&awaitRequest{keySet: k, MaxAge: time.Minute, Hedge: hedge}, by, since)
-	return r
-}
-
-func (l leader) renewAs(by uint64, age time.Duration) Result {
-	r, _ := l.renew(&renewRequest{keySet: k, Age: age}, by, true)
-	return r
-}
-
+// Process a has the lease, and b waits for it.
 func TestOneNodeLoads(t *testing.T) {
+	renew := func(l leader, by uint64) { l.renew(&renewal{keySet: k}, by) }
 	for name, test := range map[string]struct {
-		then        func(leader)
-		waited, new Status // for a node that has waited, and for one that arrives later
+		then   func(leader)
+		isBusy bool   // for a node that has waited
+		later  Status // for a node that arrives afterwards
 	}{
-		"the load runs":           {func(leader) { time.Sleep(loadTTL - 2) }, Busy, Busy},
-		"its node has died":       {func(leader) { time.Sleep(loadTTL) }, Granted, Granted},
-		"it has failed":           {func(l leader) { l.release(&release{keySet: k}, a) }, Granted, Granted},
-		"the source has no value": {func(l leader) { l.release(&release{k, []bool{true}}, a) }, Absent, Granted},
-		"it has stored a value":   {leader.set, Found, Found},
-		"the key is deleted":      {func(l leader) { l.delete("k") }, Granted, Granted},
-		"another load follows":    {func(l leader) { l.delete("k"); l.request(c) }, Denied, Busy},
-		"a stale load finds none": {func(l leader) { l.delete("k"); l.release(&release{k, []bool{true}}, a) },
-			Granted, Granted},
+		"the load runs":            {func(leader) { time.Sleep(loadTTL - 2) }, true, Busy},
+		"its node has died":        {func(leader) { time.Sleep(loadTTL) }, false, Granted},
+		"it has failed":            {func(l leader) { l.release(&k, a) }, false, Granted},
+		"another node releases it": {func(l leader) { l.release(&k, c) }, true, Busy},
+		"it has stored a value":    {leader.set, false, Found},
+		"the key is deleted":       {func(l leader) { l.delete("k") }, false, Granted},
+		"another load follows": {func(l leader) {
+			l.delete("k")
+			l.request(c)
+			l.release(&k, a)
+		}, false, Busy},
 		"other keys are deleted": {func(l leader) {
 			keys := make([]string, command.MaxElements)
 			for i := range keys {
 				keys[i] = fmt.Sprint(i)
 			}
 			l.delete(keys...)
-		}, Busy, Busy},
-		"it hangs": {func(l leader) {
-			for range 2 * time.Minute / PollInterval {
-				time.Sleep(PollInterval)
-				l.renewAs(a, 0)
+		}, true, Busy},
+		"it is renewed": {func(l leader) {
+			for range 10 {
+				time.Sleep(pollInterval)
+				renew(l, a)
 			}
-		}, Busy, Granted},
-		"a new leader learns of it": {func(l leader) { clear(l.leases); l.renewAs(a, time.Second) }, Busy, Busy},
-		"a new leader sees it hang": {func(l leader) { clear(l.leases); l.renewAs(a, time.Hour) }, Busy, Granted},
+		}, true, Busy},
+		"another node renews it": {func(l leader) {
+			time.Sleep(loadTTL / 2)
+			renew(l, c)
+			time.Sleep(loadTTL / 2)
+		}, false, Granted},
+		"it is renewed after a deletion": {func(l leader) {
+			l.delete("k")
+			renew(l, a)
+		}, false, Granted},
+		"a new leader learns of it": {func(l leader) {
+			clear(l.leases)
+			renew(l, a)
+		}, false, Busy},
 	} {
-		for _, waited := range []bool{true, false} {
-			t.Run(fmt.Sprint(name, "/waited=", waited), func(t *testing.T) {
-				withLeader(t, func(l leader) {
-					l.want(l.request(a), Granted)
-					l.want(l.request(a), Granted) // the request was sent twice
-					since := time.Now()
-					time.Sleep(time.Nanosecond)
-					if test.then(l); waited {
-						l.want(l.poll(b, since, false), test.waited)
-					} else {
-						l.want(l.request(b), test.new)
-					}
-				})
+		t.Run(name, func(t *testing.T) {
+			withLeader(t, func(l leader) {
+				l.want(l.request(a), Granted)
+				l.want(l.request(a), Granted) // the request was sent twice
+				l.want(l.request(b), Busy)
+				since := time.Now()
+				time.Sleep(time.Nanosecond)
+				test.then(l)
+				l.wantBusy(since, test.isBusy)
+				l.want(l.request(d), test.later)
 			})
-		}
+		})
 	}
 }
 
-func TestOneHedgeAtATime(t *testing.T) {
+func TestSecondLoadOfAProcessDoesNotReleaseTheLease(t *testing.T) {
 	withLeader(t, func(l leader) {
-		l.request(a)
-		since := time.Now()
-		time.Sleep(time.Nanosecond)
 		second := keySet{Map: k.Map, Keys: k.Keys, IDs: []uint64{2}}
-		r, _ := l.await(&awaitRequest{keySet: second, MaxAge: time.Minute, Hedge: true}, a, since)
-		l.want(r, Busy) // no hedge for the process that runs the first load
-		l.want(l.poll(b, since, true), Granted)
-		l.want(l.poll(b, since, true), Granted) // the response was lost
-		l.want(l.poll(c, since, true), Busy)
-		l.release(&release{keySet: k}, b)
-		l.want(l.poll(c, since, true), Granted)
-		l.set()
-		l.want(l.renewAs(a, 0), Found)
-		l.want(l.renewAs(c, 0), Found)
+		l.want(l.request(a), Granted)
+		l.want(l.acquire(&acquire{second, []uint64{0}}, a), Granted)
+		l.release(&second, a)
+		l.want(l.request(b), Busy)
+		l.release(&k, a)
+		l.want(l.request(b), Granted)
 	})
 }
 
-func TestNodeWaitsForOneLoadEvenIfAHedgeIsRunning(t *testing.T) {
-	withLeader(t, func(l leader) {
-		l.request(a)
-		l.poll(b, time.Now(), true)
-		l.want(l.request(c), Busy)
-		since := time.Now()
-		time.Sleep(time.Nanosecond)
-		l.release(&release{keySet: k}, a)
-		l.want(l.poll(c, since, false), Denied)
-		l.want(l.request(d), Busy)
-		l.want(l.poll(d, time.Now(), false), Busy)
-	})
+func TestLongPollEndsWithTheLease(t *testing.T) {
+	const soon = pollInterval / 3
+	for name, test := range map[string]struct {
+		age    time.Duration // of the lease when the poll arrives
+		then   func(leader)  // soon after that
+		took   time.Duration
+		isBusy bool
+	}{
+		"it is released": {0, func(l leader) { l.release(&k, a) }, soon, false},
+		"it expires":     {loadTTL - 2*soon, func(leader) {}, 2 * soon, false},
+		"it lasts":       {0, func(leader) {}, pollInterval, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLeader(t, func(l leader) {
+				l.request(a)
+				time.Sleep(test.age)
+				time.AfterFunc(soon, func() { test.then(l) })
+				start := time.Now()
+				s := server{&groupState{loads: l.loadTable}, b}
+				var r awaitResponse
+				if err := s.awaitLoad(l.Context(), &awaitRequest{keySet: k}, &r); err != nil {
+					l.Fatal(err)
+				}
+				took := time.Since(start)
+				if took != test.took || r.Busy[0] != test.isBusy {
+					l.Errorf("got busy = %t after %v, want %t after %v", r.Busy[0], took, test.isBusy, test.took)
+				}
+			})
+		})
+	}
 }
 
-func TestRefreshesBackOff(t *testing.T) {
+func TestLeaseReportsTheLastChangeOfItsKey(t *testing.T) {
 	withLeader(t, func(l leader) {
-		refresh := func(by uint64) Result {
-			defer l.release(&release{keySet: k}, by)
-			return l.acquire(&acquire{k, time.Minute, []uint64{l.state.Version()}, 8 * time.Second}, by)
-		}
-		for range 2 { // the backoff restarts for a new version of the entry
-			l.set()
-			for _, backoff := range []time.Duration{1, 2, 4, 8, 8} {
-				l.want(refresh(a), Granted)
-				time.Sleep(backoff*time.Second/2 - 1)
-				l.want(refresh(b), Busy)
-				time.Sleep(backoff*time.Second/2 + 1)
-			}
-		}
 		l.set()
-		if l.release(&release{keySet: k}, a); len(l.backoffs) != 0 {
-			t.Error("the backoff outlasts a successful refresh")
+		l.delete("k")
+		deleted := l.state.Version()
+		l.delete("other")
+		r := l.request(a)
+		if r.Changed[0] != deleted || r.Version != l.state.Version() {
+			l.Errorf("got change %d at version %d, want %d at %d", r.Changed[0], r.Version, deleted, l.state.Version())
 		}
 	})
 }
@@ -172,41 +188,46 @@ func TestRefreshesBackOff(t *testing.T) {
 func TestReloadWaitsForAnotherEntry(t *testing.T) {
 	withLeader(t, func(l leader) {
 		l.set()
-		old := versions{l.state.Version()}
-		reload := func(by uint64) Result { return l.acquire(&acquire{keySet: k, MaxAge: time.Minute, Old: old}, by) }
-		poll := func(by uint64) Result {
-			r, _ := l.await(&awaitRequest{keySet: k, MaxAge: time.Minute, Old: old}, by, time.Now())
-			return r
-		}
-		l.want(reload(a), Granted)
-		l.want(reload(b), Busy)
-		l.want(poll(b), Busy)
-		l.release(&release{keySet: k}, a)
-		l.want(reload(c), Granted) // there is no backoff
+		old := l.state.Version()
+		l.want(l.replace(old, a), Granted)
+		l.want(l.replace(old, b), Busy)
+		l.release(&k, a)
+		l.want(l.replace(old, c), Granted)
 		l.set()
-		l.want(poll(b), Found)
-		l.want(reload(d), Found)
+		l.want(l.replace(old, d), Found)
 		l.delete("k")
-		l.want(reload(d), Granted)
+		l.want(l.replace(old, d), Granted)
+	})
+}
+
+func TestExpiredEntryIsNotFound(t *testing.T) {
+	withLeader(t, func(l leader) {
+		l.set()
+		l.isExpired = func(int64) bool { return true }
+		l.want(l.request(a), Granted)
 	})
 }
 
 func TestLoadLeasesAreBounded(t *testing.T) {
 	withLeader(t, func(l leader) {
 		for i := range l.limit {
-			l.want(l.acquire(&acquire{keySet: keySet{Keys: []string{fmt.Sprint(i)}, IDs: k.IDs}}, a), Granted)
+			other := keySet{Keys: []string{fmt.Sprint(i)}, IDs: k.IDs}
+			l.want(l.acquire(&acquire{other, []uint64{0}}, a), Granted)
 		}
 		l.want(l.request(b), Denied)
+		l.renew(&renewal{keySet: k}, b)
+		l.wantBusy(time.Now(), false)
 		time.Sleep(loadTTL)
-		if l.want(l.request(b), Granted); len(l.leases) != 1 {
-			t.Errorf("got %d leases, want 1", len(l.leases))
+		l.want(l.request(b), Granted)
+		if len(l.leases) != 1 {
+			l.Errorf("got %d leases, want 1", len(l.leases))
 		}
 	})
 }
 
 // in returns the key "k" as a release with the given format requests it.
 func in(format command.Format) *acquire {
-	q := &acquire{keySet: k, MaxAge: time.Minute}
+	q := &acquire{k, []uint64{0}}
 	q.Format = format
 	return q
 }
@@ -223,11 +244,7 @@ func TestReleasesDoNotWaitForEachOther(t *testing.T) {
 				target := command.Target{Name: "m", Format: old}
 				l.apply(command.AppendSet(nil, command.Set, 1000, target, "k", command.TTL{}, nil, nil))
 				l.want(l.acquire(in(old), d), Found)
-				r := l.acquire(in(next), c)
-				l.want(r, Granted)
-				if got, want := r.ForeignEntry(0), (Entry{l.state.Version(), old}); got != want {
-					t.Errorf("the foreign entry is %v, want %v", got, want)
-				}
+				l.want(l.acquire(in(next), c), Granted)
 				l.want(l.acquire(in(next), d), Busy)
 			})
 		})

@@ -2,6 +2,7 @@ package lease
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,60 +20,84 @@ func rejects[Req, Resp any](t *testing.T, method rpc.Method[Req, Resp], q Req) b
 }
 
 func TestRequestsAreBounded(t *testing.T) {
-	longKey, full := strings.Repeat("k", command.MaxKey+1), keySet{Keys: make([]string, MaxKeys)}
-	full.IDs = make([]uint64, MaxKeys)
-	for name, keys := range map[string]keySet{
-		"no key": {}, "too many keys": {Keys: make([]string, MaxKeys+1), IDs: make([]uint64, MaxKeys+1)},
-		"a long key": {Keys: []string{longKey}, IDs: k.IDs}, "no ID": {Keys: k.Keys},
-		"a long name": {Map: strings.Repeat("m", command.MaxName+1), Keys: k.Keys, IDs: k.IDs},
+	longKey := strings.Repeat("k", command.MaxKey+1)
+	sized := func(n int) keySet { return keySet{Keys: make([]string, n), IDs: make([]uint64, n)} }
+	for name, test := range map[string]struct {
+		keys    keySet
+		isValid bool
+	}{
+		"one key":       {k, true},
+		"the most keys": {sized(MaxKeys), true},
+		"no key":        {},
+		"too many keys": {keys: sized(MaxKeys + 1)},
+		"a long key":    {keys: keySet{Keys: []string{longKey}, IDs: k.IDs}},
+		"no ID":         {keys: keySet{Keys: k.Keys}},
+		"a long name":   {keys: keySet{Map: strings.Repeat("m", command.MaxName+1), Keys: k.Keys, IDs: k.IDs}},
 	} {
-		if !rejects(t, methodBatch, batchRequest{Lookups: []keySet{keys}}) ||
-			!rejects(t, methodBatch, batchRequest{Acquires: []acquire{{keySet: keys}}}) ||
-			!rejects(t, methodBatch, batchRequest{Releases: []release{{keySet: keys}}}) ||
-			!rejects(t, methodAwaitLoad, awaitRequest{keySet: keys}) ||
-			!rejects(t, methodRenewLoad, renewRequest{keySet: keys}) {
-			t.Errorf("a request with %s was accepted, want it rejected", name)
+		keys := test.keys
+		old := make([]uint64, len(keys.Keys))
+		for request, isRejected := range map[string]bool{
+			"lookup":  rejects(t, methodBatch, batchRequest{Lookups: []keySet{keys}}),
+			"acquire": rejects(t, methodBatch, batchRequest{Acquires: []acquire{{keys, old}}}),
+			"renewal": rejects(t, methodBatch, batchRequest{Renewals: []renewal{{keySet: keys}}}),
+			"release": rejects(t, methodBatch, batchRequest{Releases: []keySet{keys}}),
+			"poll":    rejects(t, methodAwaitLoad, awaitRequest{keySet: keys}),
+		} {
+			if isRejected == test.isValid {
+				t.Errorf("%s with %s: rejected = %t", request, name, isRejected)
+			}
 		}
 	}
-	long, oneVersion := updateKey{Key: longKey}, []acquire{{keySet: full, Old: []uint64{1}}}
-	for name, rejected := range map[string]bool{
-		"a long update key":   rejects(t, methodAcquireUpdate, acquireUpdateRequest{updateKey: long}),
-		"a long release key":  rejects(t, methodReleaseUpdate, releaseUpdateRequest{updateKey: long}),
-		"too few versions":    rejects(t, methodBatch, batchRequest{Acquires: oneVersion}),
-		"too many versions":   rejects(t, methodAwaitLoad, awaitRequest{keySet: k, Old: versions{1, 1}}),
-		"too many outcomes":   rejects(t, methodBatch, batchRequest{Releases: []release{{k, []bool{true, true}}}}),
-		"too many total keys": rejects(t, methodBatch, batchRequest{Lookups: []keySet{full, k}}),
+}
+
+func TestMalformedRequestsAreRejected(t *testing.T) {
+	long := updateKey{Key: strings.Repeat("k", command.MaxKey+1)}
+	full := []keySet{{Keys: make([]string, MaxKeys), IDs: make([]uint64, MaxKeys)}}
+	one := []uint64{1}
+	for name, isRejected := range map[string]bool{
+		"a long update key":  rejects(t, methodAcquireUpdate, acquireUpdateRequest{updateKey: long}),
+		"a long release key": rejects(t, methodReleaseUpdate, releaseUpdateRequest{updateKey: long}),
+		"too few versions":   rejects(t, methodBatch, batchRequest{Acquires: []acquire{{keySet: k}}}),
+		"too many versions":  rejects(t, methodBatch, batchRequest{Acquires: []acquire{{k, []uint64{1, 1}}}}),
+		"a release too many": rejects(t, methodBatch, batchRequest{Lookups: full, Releases: []keySet{k}}),
+		"a renewal too many": rejects(t, methodBatch, batchRequest{Lookups: full, Renewals: []renewal{{k, 1}}}),
+		"a lease too many":   rejects(t, methodBatch, batchRequest{Lookups: full, Acquires: []acquire{{k, one}}}),
+		"too few tags":       rejects(t, methodCheckTags, checkTagsRequest{Since: one}),
+		"a truncated tag":    rejects(t, methodCheckTags, checkTagsRequest{Tags: []command.Tags{{1}}, Since: one}),
 	} {
-		if !rejected {
+		if !isRejected {
 			t.Errorf("a request with %s was accepted, want it rejected", name)
-		}
-	}
-	if rejects(t, methodBatch, batchRequest{Acquires: []acquire{{keySet: k, Old: []uint64{1}}}}) {
-		t.Error("a valid request is rejected")
-	}
-	for _, q := range []checkTagsRequest{{Since: []uint64{1}}, {Tags: []command.Tags{{1}}, Since: []uint64{1}}} {
-		if !rejects(t, methodCheckTags, q) {
-			t.Errorf("request %+v was accepted, want it rejected", q)
 		}
 	}
 	for _, unknown := range []uint8{0, uint8(methodCheckTags) + 1} {
-		if call, _ := mux.Decode([]byte{unknown}); call.Request != nil {
+		call, _ := mux.Decode([]byte{unknown})
+		if call.Request != nil {
 			t.Errorf("unknown method %d has a handler", unknown)
 		}
 	}
 }
 
 func TestResponsesNeedOneElementPerKey(t *testing.T) {
-	two := keySet{Keys: []string{"k", "l"}}
-	short := Result{Statuses: []Status{Granted}, Changed: []uint64{1}, Removed: []uint64{1}}
-	shortForeign := Result{Statuses: make([]Status, 2), Changed: make([]uint64, 2), Foreign: make([]Entry, 1)}
-	if two.Matches(&pollResponse{Result: shortForeign}) {
-		t.Error("a response with too few foreign entries is accepted")
-	}
-	if (&batchRequest{Lookups: []keySet{two}}).Matches(&batchResponse{Lookups: []Result{short}}) ||
-		(&batchRequest{Acquires: []acquire{{keySet: two}}}).Matches(&batchResponse{Acquires: []Result{short}}) ||
-		(&batchRequest{Acquires: []acquire{{keySet: k}}}).Matches(&batchResponse{}) ||
-		(&awaitRequest{keySet: two}).Matches(&pollResponse{Result: short}) {
-		t.Error("a response with too few elements is accepted")
+	for n := range 3 {
+		statuses := []Result{{Statuses: make([]Status, n), Changed: []uint64{1}}}
+		changes := []Result{{Statuses: []Status{Granted}, Changed: make([]uint64, n)}}
+		results := slices.Repeat([]Result{{Statuses: []Status{Granted}, Changed: []uint64{1}}}, n)
+		acquires := batchRequest{Acquires: []acquire{{keySet: k}}}
+		lookups := batchRequest{Lookups: []keySet{k}}
+		poll := awaitRequest{keySet: k}
+		tags := checkTagsRequest{Tags: make([]command.Tags, 1)}
+		for name, matches := range map[string]bool{
+			"statuses":           acquires.Matches(&batchResponse{Acquires: statuses}),
+			"changes of leases":  acquires.Matches(&batchResponse{Acquires: changes}),
+			"results of leases":  acquires.Matches(&batchResponse{Acquires: results}),
+			"changes of lookups": lookups.Matches(&batchResponse{Lookups: changes}),
+			"results of lookups": lookups.Matches(&batchResponse{Lookups: results}),
+			"states":             poll.Matches(&awaitResponse{Busy: make([]bool, n)}),
+			"invalidations":      tags.Matches(&checkTagsResponse{First: make([]uint64, n)}),
+		} {
+			if matches != (n == 1) {
+				t.Errorf("a response with %d %s for one key: accepted = %t", n, name, matches)
+			}
+		}
 	}
 }

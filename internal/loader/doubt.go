@@ -2,93 +2,124 @@ package loader
 
 import (
 	"context"
+	"math"
 	"time"
 
-	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/kv"
-	"github.com/inelpandzic/imdgo/internal/kv/local"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	entries "github.com/inelpandzic/imdgo/internal/store"
 )
 
-// This file decides whether GetOrLoad may return a cached value, or must reload it; see docs/design/staleness.md.
+// This file decides whether GetOrLoad may return an entry, or must reload it; see docs/design/staleness.md.
 
-// A doubt holds the reasons not to return a cached value.
-type doubt struct {
-	isOverdue    bool // it may have missed an invalidation for as long as the map allows
-	isSuperseded bool // this node has loaded a newer result
-	precedesGap  bool // it may have missed an invalidation that is lost
-}
+// A doubt is a reason not to return an entry.
+type doubt uint8
 
-// permits reports whether a caller may have the value. A load function must not build on one that precedes a gap,
-// because its result would follow the gap, and never be reloaded.
-func (d doubt) permits(isNested bool) bool {
-	return !d.isOverdue && !d.isSuperseded && !(isNested && d.precedesGap)
-}
+const (
+	trusted  doubt = iota
+	overdue        // it may have missed an invalidation for as long as the map allows
+	unusable       // it is not even a fallback
+)
+
+func (l *loader) isReadable(h *kv.Hit) bool { return h.Found() && !l.Checker.IsForeign(h.Format) }
 
 // isUsable reports whether h has an entry that a caller with the given context may have.
-func (l *loader) isUsable(ctx context.Context, h *hit) bool {
+func (l *loader) isUsable(ctx context.Context, h *kv.Hit) bool {
+	defer panics.Catch(l.Store.Fail)
 	if !l.isReadable(h) {
 		return false
 	}
-	defer panics.Catch(l.group.store.Fail)
-	d := l.doubtOf(h)
-	isNested := d.precedesGap && guard.Value(ctx, outerKey{l.group}) != nil // the lookup is slow, and rarely matters
-	return d.permits(isNested)
+	if l.doubtOf(h, true) == trusted { // looking into the context is slow, and rarely matters
+		return true
+	}
+	return l.doubtOf(h, false) == trusted && l.group.scopeOf(ctx) == nil
 }
 
-func (l *loader) isReadable(h *hit) bool { return h.Found() && !l.schema.IsForeign(h.Format) }
-
-// doubtOf returns the reasons not to return the entry of h. There are none if it is missing or foreign.
-func (l *loader) doubtOf(h *hit) doubt {
+// doubtOf returns the reason not to return the entry of h. There is none if it is missing or foreign.
+func (l *loader) doubtOf(h *kv.Hit, isNested bool) doubt {
 	if !l.isReadable(h) {
-		return doubt{}
+		return trusted
 	}
-	validation := h.shard.Validation(h.Entry)
+	validation := h.Shard.Validation(h.Entry)
+	stored := l.storedAt(h)
 	age, isRevalidated := l.revalidationAge(h.Key, validation)
-	if validation == entries.Superseded || l.isSuperseded(h.Entry, age) {
-		return doubt{isSuperseded: true}
+	// A load function must not build on a value that precedes a gap, because its result would follow the gap, and never
+	// be reloaded.
+	precedesGap := isNested && h.Shard.PrecedesGap(stored)
+	if precedesGap && isRevalidated {
+		precedesGap = l.loadPrecedesGap(h.Shard, age)
 	}
-	stored := l.table.StoredAt(h.Entry)
-	d := doubt{precedesGap: h.shard.PrecedesGap(stored)}
-	if isRevalidated {
-		d.precedesGap = d.precedesGap && l.loadPrecedesGap(h.shard, age)
-	} else {
-		d.isOverdue = l.table.InDoubt(h.shard, h.Key, stored)
+	switch {
+	case validation == entries.Superseded, precedesGap:
+		return unusable
+	case isRevalidated:
+		return trusted
+	case l.InDoubt(h.Shard, h.Key, stored), l.mayBeSuperseded(h, stored):
+		return overdue
 	}
-	return d
+	return trusted
 }
 
-// doubtOfLocal is doubtOf for the node-local value of a key. Only a shadow lives long enough to become overdue.
-func (l *loader) doubtOfLocal(h *hit, v *local.Value) doubt {
-	age := l.group.host.Since(v.Start)
-	now, _ := l.group.host.Time()
-	return doubt{
-		isOverdue:   age > local.MaxTTL && l.table.InDoubt(h.shard, h.Key, now-int64(age)),
-		precedesGap: l.loadPrecedesGap(h.shard, age),
-	}
-}
-
-// loadPrecedesGap is [shard.PrecedesGap] for a load that started age ago. A node that has neither a leader nor the
+// loadPrecedesGap is [kv.Shard.PrecedesGap] for a load that started age ago. A node that has neither a leader nor the
 // cluster time knows only the gaps from before it started.
-func (l *loader) loadPrecedesGap(s shard, age time.Duration) bool {
-	now, isKnown := l.group.host.Time()
-	return (isKnown || s.Outage() == 0) && s.PrecedesGap(now-int64(age))
+func (l *loader) loadPrecedesGap(s *kv.Shard, age time.Duration) bool {
+	now, isKnown := l.group.node.Time()
+	return (isKnown || s.Period().Outage == 0) && s.PrecedesGap(now-int64(age))
 }
 
-// resultOf returns the entry of h as a result. It fails if the map cannot decode the entry.
-func (l *loader) resultOf(h *hit, d doubt) (*result, error) {
-	data, err := l.schema.Adapt(h.Format, h.Bytes)
-	if err == nil {
-		err = l.plan.Validate(data)
+// mayBeSuperseded reports whether an entry is due for a refresh, and older than a value that this node kept during an
+// outage. The entry's validation cannot tell: it needs a replica, and is lost with the snapshot that may follow.
+func (l *loader) mayBeSuperseded(h *kv.Hit, stored int64) bool {
+	kept := time.Duration(l.keptInOutage.Load())
+	if kept == 0 || !l.Refresh.IsDue(h.Entry) {
+		return false
 	}
-	if err != nil {
-		return nil, err
-	}
-	return &result{found: true, Value: kv.Value{Bytes: data, Tags: h.Tags}, precedesGap: d.precedesGap}, nil
+	hasValidation := l.IsReplicated() && h.Shard.Period().Outage != 0
+	return !hasValidation && l.ageOf(stored) > l.group.uptime()-kept
 }
 
-// localResult is resultOf for a node-local value.
-func localResult(v *local.Value, d doubt) *result {
-	return &result{found: true, Value: kv.Value{Bytes: v.Bytes, Tags: v.Tags}, precedesGap: d.precedesGap}
+// storedAt returns the cluster time at which the entry of h was stored.
+func (l *loader) storedAt(h *kv.Hit) int64 { return l.Store.BirthTime(entries.Birth(h.Birth)) }
+
+func (l *loader) ageOf(stored int64) time.Duration {
+	now, _ := l.group.node.Time()
+	return time.Duration(now - stored)
+}
+
+// resultOf returns the entry of h as a result, or nil if it is missing or the map cannot decode it.
+func (l *loader) resultOf(h *kv.Hit) *result {
+	if !h.Found() {
+		return nil
+	}
+	data, err := l.Checker.Adapt(h.Format, h.Bytes)
+	if err != nil || l.Schema.Plan.Validate(data) != nil {
+		return nil
+	}
+	return &result{found: true, Value: kv.Value{Bytes: data}}
+}
+
+// revalidationAge returns the time since an entry was revalidated, which is infinite if it never was, and whether that
+// revalidation still lasts.
+func (l *loader) revalidationAge(key string, v entries.Validation) (age time.Duration, lasts bool) {
+	second, ok := v.Second(l.group.lastRevalidation.Load())
+	if !ok {
+		return math.MaxInt64, false
+	}
+	age = l.group.uptime() - time.Duration(second)*time.Second
+	return age, age < l.trustFor(key, second)
+}
+
+// findRevalidated completes a lookup that has missed during an outage, because no leader confirms the map's
+// MaxStaleness, or because a partition's replica lags. The data source may have confirmed the entry instead.
+func (l *loader) findRevalidated(h *kv.Hit) {
+	if h.Found() || h.Shard.Period().Outage == 0 {
+		return
+	}
+	e, found := h.Shard.Peek(h.Key)
+	if !found {
+		return
+	}
+	if _, lasts := l.revalidationAge(h.Key, h.Shard.Validation(e)); lasts {
+		h.Entry = e
+	}
 }

@@ -139,7 +139,7 @@ func TestInvalidateAllIsNotLost(t *testing.T) {
 		wantResults(t, staggered(func() string { return result(m[0].GetOrLoad(ctx, "k", db.load)) }, func() string {
 			time.Sleep(queryTime)
 			return result(m[1].InvalidateAll(ctx))
-		}), "1 <nil>; <nil>", readLatest(m[2], "k"), "nothing")
+		}), "1 <nil>; <nil>", readStored(m[2], "k"), "nothing")
 	})
 }
 

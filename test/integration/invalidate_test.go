@@ -148,7 +148,7 @@ func TestGetOrLoadDoesNotJoinLoadFromBeforeInvalidate(t *testing.T) {
 				func() string {
 					time.Sleep(queryTime)
 					return result(m[0].Invalidate(ctxWithin(0), "k"), result(m[0].GetOrLoad(ctx, "k", db.load)))
-				}), "1 <nil>; <nil>2 <nil>", readLatest(m[2], "k"), "2")
+				}), "1 <nil>; <nil>2 <nil>", readStored(m[2], "k"), "2")
 		})
 	}
 }

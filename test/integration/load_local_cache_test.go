@@ -31,21 +31,24 @@ func TestSurvivorOfTwoNodesIsALocalCache(t *testing.T) {
 		s.Kill(s.Leader().Name)
 		time.Sleep(time.Second)
 		s.name = "first used during the outage"
-		for _, m := range []mapOf[int]{m, openOn[int](t, s, survivor)} {
-			db.queries.Store(0)
-			for range 11 {
-				wantFasterThan(t, 0, func() {
-					for _, key := range keys[1:] {
-						_, err := m.GetOrLoad(ctx, key, db.load)
-						ok(t, err)
-					}
-					_, err := m.GetOrLoadMany(ctx, keys, db.loadMany)
+		maps := []mapOf[int]{m, openOn[int](t, s, survivor)}
+		readAll := func() {
+			for _, m := range maps {
+				for _, key := range keys[1:] {
+					_, err := m.GetOrLoad(ctx, key, db.load)
 					ok(t, err)
-				})
-				time.Sleep(time.Second)
+				}
+				_, err := m.GetOrLoadMany(ctx, keys, db.loadMany)
+				ok(t, err)
 			}
-			db.wantQueries(t, 2*len(keys)) // each key is loaded once per 10 s
 		}
+		wantFasterThan(t, 0, readAll)
+		time.Sleep(minLocalLife)
+		wantFasterThan(t, 0, readAll)
+		db.wantQueries(t, len(maps)*len(keys))
+		time.Sleep(maxLocalLife - minLocalLife)
+		wantFasterThan(t, 0, readAll)
+		db.wantQueries(t, 2*len(maps)*len(keys))
 	})
 }
 
@@ -207,7 +210,7 @@ func TestLocalValuesUseFreeMemory(t *testing.T) {
 		if used := node.Cache.Stats().DecodedBytes; used < budget/5 || used > budget*3/4 {
 			t.Errorf("local values use %d of %d bytes", used, budget)
 		}
-		time.Sleep(10*time.Second + queryTime)
+		time.Sleep(maxLocalLife + 10*time.Second) // expired values are freed every 10 s
 		wantResults(t, result(node.Cache.Stats().DecodedBytes), "0")
 	})
 }

@@ -110,30 +110,14 @@ func TestCallerDependsOnlyOnItsOwnSource(t *testing.T) {
 		}
 		callers.Wait()
 	})
-	runOnAllNodes(t, "the source of another node hangs", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
-		hangs, works := countingSource{latency: time.Hour}, countingSource{latency: 5 * time.Millisecond}
-		var callers sync.WaitGroup
-		for range 12 {
-			for i, db := range []*countingSource{&hangs, &works} { // all callers get the working source's value
-				callers.Go(func() {
-					if v, err := m[i].GetOrLoad(ctxWithin(time.Second), "k", db.load); v != 1 || err != nil {
-						t.Errorf("node %d: got %d, %v", i, v, err)
-					}
-				})
-				time.Sleep(50 * time.Millisecond)
-			}
-		}
-		callers.Wait()
-		works.wantQueries(t, 1)
-	})
-	runOnAllNodes(t, "the default timeout hedges after 5 s", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+	runOnAllNodes(t, "it loads after half of the default timeout", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		go m[0].GetOrLoad(ctx, "k", (&countingSource{latency: time.Hour}).load)
 		settle()
 		start := time.Now()
 		wantLoad(t, m[1], "k", new(countingSource).load, 1)
 		wantResults(t, result(time.Since(start).Round(queryTime)), "5s")
 	})
-	runOnAllNodes(t, "a later, shorter deadline advances the hedge", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+	runOnAllNodes(t, "a later caller has a shorter deadline", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		go m[0].GetOrLoad(ctx, "k", (&countingSource{latency: time.Hour}).load)
 		settle()
 		db := countingSource{latency: 10 * time.Millisecond}
@@ -163,15 +147,9 @@ func TestCallerDependsOnlyOnItsOwnSource(t *testing.T) {
 	})
 }
 
-func TestRetriesShareOneLoad(t *testing.T) {
+func TestCallersShareOneLoadAfterAFailedRefresh(t *testing.T) {
 	t.Parallel()
-	runOnAllNodes(t, "after a failed batch", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
-		db := &database{err: errors.New("broken")}
-		get := db.getMany(m[0], "a", "b")
-		wantResults(t, staggered(get, get, get, get), "map[] broken; map[] broken; map[] broken; map[] broken",
-			db.queryLog(), "[[a b] [a b]]")
-	})
-	runOnAllNodes(t, "after a failed refresh", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		ok(t, m[0].Set(ctx, "k", 0))
 		time.Sleep(9500 * time.Millisecond)
 		(&database{err: errors.New("broken"), extraLatency: time.Second}).getOne(m[0], "k")()
@@ -212,47 +190,41 @@ func TestShortDeadlineCallerDoesNotInheritWait(t *testing.T) {
 	}, imdgo.TTL(2*time.Second), imdgo.RefreshAfter(time.Second))
 }
 
-func TestLostHedgeRequestLeavesTimeToLoad(t *testing.T) {
+// The callers wait for another node for 200 ms. Their node is cut off during one of the two requests that follow: the
+// lookup, which only a partitioned map sends, and the lease request.
+func TestLostRequestAtHalfTimeLeavesTimeToLoad(t *testing.T) {
 	t.Parallel()
-	runOnAllNodes(t, "", func(t *testing.T, s *fixture, m [3]mapOf[int]) {
-		leader, follower := s.Leader(), s.Followers()[0]
-		keys := manyKeys("k", 16) // some are in partitions that the follower does not lead
-		go handleOn(m, leader).GetOrLoadMany(ctx, keys, (&countingSource{latency: time.Second}).loadMany)
-		settle()
-		s.Delay(follower.Name, leader.Name, 10*time.Millisecond)
-		s.Delay(follower.Name, s.Followers()[1].Name, 10*time.Millisecond)
-		var callers sync.WaitGroup
-		for _, key := range keys {
-			callers.Go(func() {
-				_, err := handleOn(m, follower).GetOrLoad(ctxWithin(400*time.Millisecond), key,
-					new(countingSource).load)
-				if err != nil {
-					t.Errorf("%s: %v", key, err)
-				}
-			})
-		}
-		time.Sleep(225 * time.Millisecond) // the requests to start a second load are in flight
-		s.Isolate(follower.Name)
-		callers.Wait()
-		s.Heal()
-	})
+	for _, cutAfter := range []time.Duration{205 * time.Millisecond, 225 * time.Millisecond} {
+		runOnAllNodes(t, cutAfter.String(), func(t *testing.T, s *fixture, m [3]mapOf[int]) {
+			leader, follower := s.Leader(), s.Followers()[0]
+			keys := manyKeys("k", 16) // some are in partitions that the follower does not lead
+			go handleOn(m, leader).GetOrLoadMany(ctx, keys, (&countingSource{latency: time.Second}).loadMany)
+			settle()
+			s.Delay(follower.Name, leader.Name, 10*time.Millisecond)
+			s.Delay(follower.Name, s.Followers()[1].Name, 10*time.Millisecond)
+			var callers sync.WaitGroup
+			for _, key := range keys {
+				callers.Go(func() {
+					_, err := handleOn(m, follower).GetOrLoad(ctxWithin(400*time.Millisecond), key,
+						new(countingSource).load)
+					if err != nil {
+						t.Errorf("%s: %v", key, err)
+					}
+				})
+			}
+			time.Sleep(cutAfter)
+			s.Isolate(follower.Name)
+			callers.Wait()
+			s.Heal()
+		})
+	}
 }
 
-// A hedge is a second load of a key, which a waiting caller starts halfway to its deadline in case the
-// first load hangs. Here, the hedge starts at 500 ms and would finish too late for its own callers. No
-// other node may start a third load.
-func TestOneHedgeAmongManyNodes(t *testing.T) {
-	testtier.Standard(t)
+// The callers on two nodes load for themselves after 500 ms, which is too late for their deadline.
+func TestCallerThatLoadsForItselfStillGetsAnEarlierValue(t *testing.T) {
 	t.Parallel()
-	forEachKind(t, "", func(t *testing.T, s *fixture) {
-		s.Cluster = imdgotest.NewCluster(t, testtier.Pick(7, 30))
+	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, all [3]mapOf[int]) {
 		db := countingSource{latency: 600 * time.Millisecond}
-		var all []mapOf[int]
-		for _, n := range s.Nodes() {
-			all = append(all, openOn[int](t, s, n.Name))
-			ok(t, all[len(all)-1].Delete(ctx, "other"))
-		}
-		s.WaitReady()
 		var callers sync.WaitGroup
 		for _, m := range all {
 			callers.Go(func() {
@@ -262,7 +234,7 @@ func TestOneHedgeAmongManyNodes(t *testing.T) {
 			})
 		}
 		callers.Wait()
-		db.wantQueries(t, 2)
+		db.wantQueries(t, len(all))
 	})
 }
 
@@ -276,11 +248,14 @@ func TestLoadOutlastsItsCallers(t *testing.T) {
 		time.Sleep(time.Second)
 		wantResults(t, readLatest(m[1], "k"), "1")
 	})
-	runOnAllNodes(t, "while a later caller waits", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+	runOnAllNodes(t, "but not the timeout", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		db := countingSource{latency: 12 * time.Second}
 		_, err := m[0].GetOrLoad(ctxWithin(time.Second), "k", db.load)
 		wantErr(t, err, imdgo.ErrTimeout)
-		wantResults(t, result(m[0].GetOrLoad(ctxWithin(time.Minute), "k", db.load)), "1 <nil>")
+		// A later caller waits until the first load is canceled, and then loads for itself.
+		wantFasterThan(t, 9*time.Second+db.latency+queryTime, func() {
+			wantResults(t, result(m[0].GetOrLoad(ctxWithin(time.Minute), "k", db.load)), "2 <nil>")
+		})
 	})
 	runOnAllNodes(t, "at most 256 times", func(t *testing.T, s *fixture, m [3]mapOf[int]) {
 		db := countingSource{latency: time.Second}
@@ -321,35 +296,40 @@ func TestLoadsMayDependOnEachOther(t *testing.T) {
 	})
 }
 
-func TestRefreshesBackOffAcrossTheCluster(t *testing.T) {
+// After a failed refresh, a node pauses for as long as the entry has been due: at least 1 s, and at most RefreshAfter.
+func TestEachNodeBacksOffAfterAFailedRefresh(t *testing.T) {
 	testtier.Standard(t)
 	t.Parallel()
+	const refreshAfter, interval = 8 * time.Second, 300 * time.Millisecond // between the reads of a node
 	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		ok(t, m[0].Set(ctx, "k", 0))
-		time.Sleep(8 * time.Second)
+		time.Sleep(refreshAfter)
+		due := time.Now()
 		var mu sync.Mutex
-		var attempts []time.Time
-		for i := range 3 * 4 * 40 { // every node reads four times a second
+		var attempts [3][]time.Duration // by node, since due
+		for i := range 3 * int(40*time.Second/interval) {
 			wantLoad(t, m[i%3], "k", func(context.Context, string) (int, error) {
 				mu.Lock()
 				defer mu.Unlock()
-				attempts = append(attempts, time.Now())
+				attempts[i%3] = append(attempts[i%3], time.Since(due))
 				return 0, errors.New("too many connections")
 			}, 0)
-			time.Sleep(time.Second / 12)
+			time.Sleep(interval / 3)
 		}
 		mu.Lock()
 		defer mu.Unlock()
-		if len(attempts) < 6 {
-			t.Fatalf("%d attempts in 40 s", len(attempts))
-		}
-		for i := 1; i < len(attempts); i++ {
-			backoff := min(time.Second<<(i-1), 8*time.Second)
-			if d := attempts[i].Sub(attempts[i-1]); d < backoff/2 || d > backoff+1500*time.Millisecond {
-				t.Errorf("attempt %d came after %v, want %v with jitter", i+1, d, backoff)
+		for node, times := range attempts {
+			if len(times) < 6 {
+				t.Fatalf("node %d: %d attempts in 40 s", node, len(times))
+			}
+			for i, failed := range times[:len(times)-1] {
+				want := min(max(failed, time.Second), refreshAfter)
+				if pause := times[i+1] - failed; pause < want-queryTime || pause > want+interval+queryTime {
+					t.Errorf("node %d paused for %v after attempt %d, want %v", node, pause, i+1, want)
+				}
 			}
 		}
-	}, imdgo.TTL(time.Hour), imdgo.RefreshAfter(8*time.Second))
+	}, imdgo.TTL(time.Hour), imdgo.RefreshAfter(refreshAfter))
 }
 
 func TestRefreshesOfAWarmUpAreSpread(t *testing.T) {
@@ -410,7 +390,7 @@ func TestLoadIsNotStoredAcrossClusterChange(t *testing.T) {
 		close(row.gate)
 		caller.Wait()
 		s.WaitReady()
-		wantResults(t, readLatest(older, "k"), "nothing")
+		wantResults(t, readStored(older, "k"), "nothing")
 	})
 }
 
@@ -469,6 +449,7 @@ func TestOnlyAChangeOfItsOwnKeyDiscardsALoad(t *testing.T) {
 			return valuesFor(keys, 7), m[1].Delete(ctx, append(manyKeys("", 20_000), keys[:3]...)...)
 		})
 		ok(t, err)
+		awaitStores()
 		var missing []string
 		_, err = m[0].GetOrLoadMany(ctx, keys, func(_ context.Context, keys []string) (map[string]int, error) {
 			missing = append(missing, keys...)

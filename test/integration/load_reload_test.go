@@ -165,7 +165,7 @@ func (s *priceService) page(node, key string, err error) string {
 
 func TestNestedLoadReloadsImmediately(t *testing.T) {
 	t.Parallel()
-	const stale, fresh = "0 <nil>;<nil>", "1 <nil>;<nil>"
+	const fresh = "1 <nil>;<nil>"
 	crash := func(s *priceService) (survivor string) {
 		survivor = s.Leader().Name
 		s.crashAfterCommit()
@@ -192,25 +192,21 @@ func TestNestedLoadReloadsImmediately(t *testing.T) {
 			crash(s)
 			wantResults(s.t, s.page(node, "new", nil), fresh)
 		}},
-		"or its result is not cached": {options: hourlyRefresh, play: func(s *priceService) {
-			node := crash(s)
-			wantResults(s.t, s.page(node, "0", errDatabaseDown), stale)
-			time.Sleep(2 * time.Second)
-			wantResults(s.t, s.page(node, "0", nil), fresh)
+		"without a fallback": {options: hourlyRefresh, play: func(s *priceService) {
+			wantResults(s.t, s.page(crash(s), "0", errDatabaseDown), "0 database is down;<nil>")
 		}},
 	})
 }
 
-func TestShadowIsReloaded(t *testing.T) {
+func TestValueBesideAnotherReleaseIsReloaded(t *testing.T) {
 	t.Parallel()
 	playStories(t, map[string]priceStory{"": {play: func(s *priceService) {
 		node := s.Leader().Name
 		next := openOn[int64](s.t, s.fixture, node, imdgo.SchemaVersion(2))
 		get := func() string { return result(next.GetOrLoad(ctx, "0", s.query)) }
 		wantResults(s.t, get(), "0 <nil>")
-		s.crashAfterCommit()
-		wantResults(s.t, get(), "0 <nil>")
 		s.wantQueries(1)
+		s.crashAfterCommit()
 		time.Sleep(stalenessBound)
 		wantResults(s.t, get(), "1 <nil>", get(), "1 <nil>", s.stored(node, "0"), "0 <nil>")
 		s.wantQueries(1)

@@ -32,6 +32,14 @@ func (s *gatedSource) read(context.Context, string) (string, error) {
 	return row, nil
 }
 
+// callOverlapping calls GetOrLoad while a later load of the key may run as well. It gets the row of the load that ends
+// first, so only its error is checked.
+func (s *gatedSource) callOverlapping(t *testing.T, m mapOf[string], key string) {
+	if _, err := m.GetOrLoad(ctx, key, s.read); err != nil {
+		t.Error(err)
+	}
+}
+
 // The removal reaches the leader before the loaded value does, but reaches the loading node after it.
 func TestRemovalInFlightDiscardsLoad(t *testing.T) {
 	t.Parallel()
@@ -51,16 +59,11 @@ func TestRemovalInFlightDiscardsLoad(t *testing.T) {
 		settle()
 		s.row.Store("new")
 		ok(t, mapOn[string](t, c, leader.Name, "m").Delete(ctx, "k"))
-		callers.Go(func() { // the node does not know of the removal yet
-			if got, err := m.GetOrLoad(ctx, "k", s.read); got != "new" || err != nil {
-				t.Errorf("caller that arrived after the removal got %q, %v", got, err)
-			}
-		})
 		close(s.gate)
 		callers.Wait()
-		if got, found := m.Get("k"); found && got != "new" {
-			t.Errorf("%q is stored", got)
-		}
+		awaitStores()
+		wantResults(t, readLatest(m, "k"), "nothing", result(loading.Cache.Stats().DiscardedLoads), "1")
+		wantLoad(t, m, "k", s.read, "new")
 	})
 }
 
@@ -72,14 +75,7 @@ func TestRemovalBeforeRecoveryDiscardsLoad(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		m, s := mapOn[string](t, c, "n1", "m"), newGatedSource("old")
 		var callers sync.WaitGroup
-		call := func(want string) {
-			callers.Go(func() {
-				if got, err := m.GetOrLoad(ctx, "k", s.read); got != want || err != nil {
-					t.Errorf("GetOrLoad returned %q, %v, want %q", got, err, want)
-				}
-			})
-		}
-		call("old")
+		callers.Go(func() { s.callOverlapping(t, m, "k") })
 		settle()
 		s.row.Store("new")
 		ok(t, m.Delete(ctx, "k"))
@@ -90,11 +86,11 @@ func TestRemovalBeforeRecoveryDiscardsLoad(t *testing.T) {
 			c.Start(n)
 		}
 		c.WaitReady()
-		call("new")
+		callers.Go(func() { wantLoad(t, m, "k", s.read, "new") })
 		settle()
 		close(s.gate)
 		callers.Wait()
-		ok(t, c.Converged(ctx))
+		awaitStores()
 		for _, n := range c.Nodes() {
 			if got, _ := mapOn[string](t, c, n.Name, "m").Get("k"); got != "new" {
 				t.Errorf("%s: Get = %q, want the new row", n.Name, got)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,23 +15,13 @@ import (
 )
 
 // hangingSource is a data source whose queries run until they are canceled.
-type hangingSource struct {
-	mu            sync.Mutex
-	running, peak int
-}
+type hangingSource struct{ running atomic.Int32 }
 
 func (s *hangingSource) load(ctx context.Context, _ string) (int, error) {
-	s.add(1)
-	defer s.add(-1)
+	s.running.Add(1)
+	defer s.running.Add(-1)
 	<-ctx.Done()
 	return 0, ctx.Err()
-}
-
-func (s *hangingSource) add(n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.running += n
-	s.peak = max(s.peak, s.running)
 }
 
 func TestOneHangingQueryFailsOneCall(t *testing.T) {
@@ -45,7 +36,7 @@ func TestOneHangingQueryFailsOneCall(t *testing.T) {
 	})
 }
 
-// The first node with a hanging source takes the lease, and the second the hedge.
+// Two nodes have a hanging source, and one of them takes the lease.
 func TestHangingSourcesFailNoCallsOnHealthyNodes(t *testing.T) {
 	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
@@ -66,7 +57,8 @@ func TestHangingSourcesFailNoCallsOnHealthyNodes(t *testing.T) {
 	})
 }
 
-func TestHangingSourceGetsTwoQueriesPerNode(t *testing.T) {
+// Only the first load of a key outlasts its caller, and only until the timeout.
+func TestHangingQueriesAreCanceled(t *testing.T) {
 	testtier.Standard(t)
 	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
@@ -78,12 +70,13 @@ func TestHangingSourceGetsTwoQueriesPerNode(t *testing.T) {
 			time.Sleep(time.Second / 30)
 		}
 		callers.Wait()
+		settle()
+		for i := range sources {
+			atMost(t, "queries of a node without callers", sources[i].running.Load(), 1)
+		}
 		time.Sleep(10 * time.Second)
 		for i := range sources {
-			s := &sources[i]
-			s.mu.Lock()
-			wantResults(t, result(s.peak, s.running), "2 0")
-			s.mu.Unlock()
+			atMost(t, "queries after the timeout", sources[i].running.Load(), 0)
 		}
 	})
 }
@@ -121,7 +114,7 @@ func reading(m mapOf[int], key string,
 
 func TestNestedCallTakesTheTimesOfItsOuterCaller(t *testing.T) {
 	t.Parallel()
-	runOnAllNodes(t, "to hedge", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+	runOnAllNodes(t, "to load for itself", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		go m[2].GetOrLoad(ctxWithin(time.Second), "price", new(hangingSource).load)
 		settle()
 		db := countingSource{latency: 400 * time.Millisecond}
@@ -171,11 +164,12 @@ func TestManyNestedCallsWhileTheLeaderIsLost(t *testing.T) {
 	})
 }
 
-// The second query is the hedge. The others start at three quarters, on the first node and on the third.
+// A caller loads for itself after 500 ms, and the callers that have arrived on its node by then rely on that load. So
+// each node adds one query to the first.
 func TestSlowSourceCausesNoStampede(t *testing.T) {
 	testtier.Standard(t)
 	t.Parallel()
-	for latency, queries := range map[time.Duration]int{600 * time.Millisecond: 2, 900 * time.Millisecond: 4} {
+	for _, latency := range []time.Duration{600 * time.Millisecond, 900 * time.Millisecond} {
 		runOnAllNodes(t, latency.String(), func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 			db := countingSource{latency: latency}
 			var callers sync.WaitGroup
@@ -189,7 +183,7 @@ func TestSlowSourceCausesNoStampede(t *testing.T) {
 				time.Sleep(10 * time.Millisecond)
 			}
 			callers.Wait()
-			db.wantQueries(t, queries)
+			db.wantQueries(t, 1+len(m))
 		})
 	}
 }

@@ -80,12 +80,12 @@ func TestFullBudgetKeepsLoadedValuesLocal(t *testing.T) {
 		cache := s.Node("n2").Cache
 		other, otherCache := openOn[string](t, s, "n3", imdgo.NoEviction, taggedByKey), s.Node("n3").Cache
 
-		wantResults(t, result(db.read(t, m, "k", "k", "k")), "1", readLatest(other, "k"), "nothing")
+		wantResults(t, result(db.read(t, m, "k", "k", "k")), "1", readStored(other, "k"), "nothing")
 		ok(t, other.Delete(ctx, "unrelated"))
 		ok(t, otherCache.InvalidateTags(ctx, "unrelated"))
-		time.Sleep(9 * time.Second)
+		time.Sleep(minLocalLife - time.Second)
 		wantResults(t, result(db.read(t, m, "k")), "0")
-		time.Sleep(time.Second)
+		time.Sleep(maxLocalLife - minLocalLife + time.Second)
 		wantResults(t, result(db.read(t, m, "k", "k")), "1")
 
 		for name, change := range map[string]func(key string) error{
@@ -96,12 +96,15 @@ func TestFullBudgetKeepsLoadedValuesLocal(t *testing.T) {
 			"own Invalidate":     func(key string) error { return m.Invalidate(ctx, key) },
 			"own InvalidateTags": func(key string) error { return cache.InvalidateTags(ctx, "tag of "+key) },
 		} {
-			db.during = func() { ok(t, change(name)) }
+			apply := func() {
+				ok(t, change(name))
+				time.Sleep(queryTime) // until the change has reached the reader
+			}
+			db.during = apply
 			if n := db.read(t, m, name, name, name); n != 2 {
 				t.Errorf("%s during the load: %d queries, want 2", name, n)
 			}
-			ok(t, change(name))
-			time.Sleep(queryTime) // until the change has reached the reader
+			apply()
 			if n := db.read(t, m, name, name); n != 1 {
 				t.Errorf("%s after the load: %d queries, want 1", name, n)
 			}
@@ -109,16 +112,14 @@ func TestFullBudgetKeepsLoadedValuesLocal(t *testing.T) {
 	})
 }
 
-func TestNodeKeepsNoValueOfPartitionThatItDoesNotHold(t *testing.T) {
+// The node holds only some of the partitions, and asks the others whether its local values are still valid.
+func TestLocalValueIsInvalidatedWithoutAReplica(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := &fixture{partitioned: true, name: "m", log: new(lockedBuffer)}
 		startFull(t, s)
 		m, db, keys := openOn[string](t, s, "n2", imdgo.NoEviction), new(pageSource), manyKeys("", 20)
-		db.read(t, m, keys...)
-		if n := db.read(t, m, keys...); n == 0 || n == len(keys) {
-			t.Errorf("%d of %d keys were loaded again, want only those of other nodes' partitions", n, len(keys))
-		}
+		wantResults(t, result(db.read(t, m, keys...)), result(len(keys)), result(db.read(t, m, keys...)), "0")
 		ok(t, openOn[string](t, s, "n3", imdgo.NoEviction).Invalidate(ctx, keys...))
 		time.Sleep(queryTime)
 		wantResults(t, result(db.read(t, m, keys...)), result(len(keys)))
@@ -212,12 +213,12 @@ func TestRefreshesContinueDuringOutage(t *testing.T) {
 			if latest < 3 {
 				t.Errorf("the value was refreshed %d times, want at least 2", latest-1)
 			}
-			time.Sleep(11 * time.Second) // the local value expires
+			time.Sleep(maxLocalLife) // the local value expires
 			read()
 			s.Heal()
 			s.WaitReady()
 			read()
-			wantResults(t, readLatest(m, "k"), result(latest))
+			wantResults(t, readStored(m, "k"), result(latest))
 		})
 	}
 }

@@ -140,7 +140,8 @@ func TestMaxStalenessOfAMapIsAtLeastASecond(t *testing.T) {
 	})
 }
 
-func TestIsolatedNodeJoinsNoLoadBeyondTheBound(t *testing.T) {
+// The first value is 3 s old when its load ends, so the callers that have arrived meanwhile share another.
+func TestIsolatedNodeSharesNoValueBeyondTheBound(t *testing.T) {
 	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, s *fixture, all [3]mapOf[int]) {
 		m, db := handleOn(all, isolateFollower(s)), countingSource{latency: 3 * time.Second}
@@ -149,7 +150,7 @@ func TestIsolatedNodeJoinsNoLoadBeyondTheBound(t *testing.T) {
 			return func() string { time.Sleep(d); return result(m.GetOrLoad(ctx, "k", db.load)) }
 		}
 		wantResults(t, staggered(after(0), after(1900*time.Millisecond), after(2*time.Second)),
-			"1 <nil>; 1 <nil>; 2 <nil>")
+			"1 <nil>; 2 <nil>; 2 <nil>")
 	}, imdgo.MaxStaleness(2*time.Second))
 }
 
@@ -165,7 +166,7 @@ func TestGetOrLoadOfALinearizableMap(t *testing.T) {
 			}
 		}
 	}, imdgo.Linearizable)
-	runOnAllNodes(t, "shares a load that it has confirmed", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
+	runOnAllNodes(t, "shares a load once its value is stored", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		db := countingSource{latency: time.Second}
 		get := func() string { return result(m[0].GetOrLoad(ctx, "k", db.load)) }
 		wantResults(t, staggered(get, get, get), "1 <nil>; 1 <nil>; 1 <nil>")

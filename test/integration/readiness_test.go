@@ -169,6 +169,7 @@ func TestLastPodStaysReadableWithoutACluster(t *testing.T) {
 		ok(t, err)
 		get := func() string { return result(m.GetOrLoad(ctx, "k", db.load)) }
 		wantResults(t, get(), "1 <nil>")
+		awaitStores()
 
 		a.Kill(pod(2))
 		a.Kill(pod(3))

@@ -299,9 +299,9 @@ func TestWatchSeesOnlyItsSchemaVersion(t *testing.T) {
 
 func TestTwoReleasesRunTogether(t *testing.T) {
 	t.Parallel()
-	bothHit := func(node string, opts ...imdgo.MapOption) func(*testing.T, *fixture) {
+	bothHit := func(node string) func(*testing.T, *fixture) {
 		return func(t *testing.T, s *fixture) {
-			old, next := twoReleases(t, s, node, opts...)
+			old, next := twoReleases(t, s, node)
 			removals := []func(context.Context, ...string) error{old.Invalidate, next.Invalidate, old.Delete}
 			for _, invalidate := range removals {
 				old.row.Add(1)
@@ -319,17 +319,22 @@ func TestTwoReleasesRunTogether(t *testing.T) {
 	checkSpecs(t, []spec{
 		{"both get hits, and an invalidation reaches both", bothHit("n2")},
 		{"so do two maps in one process", bothHit("n1")},
-		{"so do linearizable maps", bothHit("n3", imdgo.Linearizable)},
-		{"a shadow outlasts 10 s, but not RefreshAfter", func(t *testing.T, s *fixture) {
-			old, next := twoReleases(t, s, "n2", imdgo.TTL(time.Hour), imdgo.RefreshAfter(15*time.Second))
+		{"a linearizable map caches nothing beside the other's entry", func(t *testing.T, s *fixture) {
+			old, next := twoReleases(t, s, "n3", imdgo.Linearizable)
+			old.wantQueries(t, 1)
+			next.wantQueries(t, 3)
+			old.wantQueries(t, 0)
+		}},
+		{"a value beside the other's entry outlasts a minute, but not RefreshAfter", func(t *testing.T, s *fixture) {
+			old, next := twoReleases(t, s, "n2", imdgo.TTL(time.Hour), imdgo.RefreshAfter(70*time.Second))
 			old.wantQueries(t, 1)
 			next.wantQueries(t, 1)
-			time.Sleep(12 * time.Second)
+			time.Sleep(time.Minute)
 			next.wantQueries(t, 0)
-			time.Sleep(3 * time.Second)
+			time.Sleep(10 * time.Second)
 			next.wantQueries(t, 1)
 		}},
-		{"a shadow expires with its own TTL", func(t *testing.T, s *fixture) {
+		{"such a value expires with its own TTL", func(t *testing.T, s *fixture) {
 			old, next := twoReleases(t, s, "n2")
 			next.mapOf = openOn[productV2](t, s, "n2",
 				imdgo.TTLFunc(func(string, productV2) time.Duration { return time.Second }))
@@ -338,7 +343,7 @@ func TestTwoReleasesRunTogether(t *testing.T) {
 			time.Sleep(time.Second)
 			next.wantQueries(t, 1)
 		}},
-		{"a load that an invalidation overtakes shadows no later entry", func(t *testing.T, s *fixture) {
+		{"a load that an invalidation overtakes is not kept beside a later entry", func(t *testing.T, s *fixture) {
 			old, next := twoReleases(t, s, "n2")
 			old.wantQueries(t, 1)
 			wantLoad(t, next.mapOf, "k", func(context.Context, string) (productV2, error) {
@@ -374,7 +379,7 @@ func TestRemainingReleaseTakesOverTheEntries(t *testing.T) {
 			ok(t, s.Node("canary").Cache.Leave(ctx))
 			s.Stop("canary")
 			time.Sleep(5 * time.Second)
-			old.wantQueries(t, 0) // its shadow is still valid
+			old.wantQueries(t, 0) // its local value is still valid
 			cold := &release[productV1]{mapOf: openOn[productV1](t, s, "n2", option), wrap: old.wrap, row: old.row}
 			cold.wantQueries(t, 1)
 			wantResults(t, entryOf(old.mapOf, "k"), "{0} <nil>")
@@ -410,8 +415,15 @@ func TestEndOfDeploymentCausesNoStampede(t *testing.T) {
 		s.Leave("old")
 		time.Sleep(12 * time.Second)
 		db.queries.Store(0)
-		readEverywhere(keys)
+		readEverywhere(cold)
 		db.wantQueries(t, len(cold))
+		db.queries.Store(0)
+		readEverywhere(warm)
+		if s.partitioned { // a node drops the local values of a partition that moves to it
+			atMost(t, "queries for warm keys", int(db.queries.Load()), len(warm))
+		} else {
+			db.wantQueries(t, 0)
+		}
 	})
 }
 
@@ -480,26 +492,6 @@ func TestChangedTypeGetsThreePercentOfAFullCache(t *testing.T) {
 		}
 		if percent := 100 * float64(held) / budget; percent < 2.5 || percent > 4 {
 			t.Errorf("the new release holds %.1f %% of the budget, want about 3 %%", percent)
-		}
-	})
-}
-
-func TestShadowsAreFreedWhenTheirEntriesAreGone(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		const size = 100_000
-		c := imdgotest.NewCluster(t, 3)
-		ok(t, mapOn[int](t, c, "n3", "m").Set(ctx, "k", 1))
-		time.Sleep(time.Second)
-		used := func() int64 { return c.Node("n1").Cache.Stats().UsedBytes }
-		before, page := used(), strings.Repeat("v", size)
-		wantLoad(t, mapOn[string](t, c, "n1", "m"), "k", loadsValue(page, nil), page)
-		time.Sleep(11 * time.Second)
-		held := used() - before
-		ok(t, mapOn[int](t, c, "n3", "m").Delete(ctx, "k"))
-		time.Sleep(15 * time.Second)
-		if left := used() - before; held < size || left > size/2 {
-			t.Errorf("a shadow of %d bytes took %d bytes, and %d after its entry was deleted", size, held, left)
 		}
 	})
 }

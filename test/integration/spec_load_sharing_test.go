@@ -112,7 +112,7 @@ func (d *database) getMany(m mapOf[int], keys ...string) func() string {
 }
 
 var sharedLoadSpecs = []spec{
-	{"all callers in the cluster share one load, however long it takes", func(t *testing.T, s *fixture) {
+	{"callers on all nodes share a slow load", func(t *testing.T, s *fixture) {
 		db := database{extraLatency: 3 * time.Second}
 		var callers sync.WaitGroup
 		each := rounds(1000)
@@ -131,7 +131,7 @@ var sharedLoadSpecs = []spec{
 		wantResults(t, staggered(func() string { return result(m[0].GetOrLoad(ctx, "k", slow)) }, func() string {
 			start, err := time.Now(), m[1].Delete(ctx, "k")
 			return result(err, db.getOne(m[1], "k")(), time.Since(start) < 2*queryTime)
-		}), "0 <nil>; <nil>1 <nil>true", readLatest(m[2], "k"), "1")
+		}), "0 <nil>; <nil>1 <nil>true", readStored(m[2], "k"), "1")
 	}},
 	{"a hung load does not block later callers on other nodes", func(t *testing.T, s *fixture) {
 		m, db := openOnAll(t, s), new(database)
@@ -198,7 +198,7 @@ var sharedLoadSpecs = []spec{
 			db.getMany(m[1], "c", "none")(), "map[c:1] <nil>",
 			db.getMany(m[2], "none")(), "map[] <nil>",
 			db.getMany(m[2])(), "map[] <nil>",
-			db.queryLog(), "[[b c none] [none] [none]]", readLatest(m[0], "unrequested"), "nothing")
+			db.queryLog(), "[[b c none] [none] [none]]", readStored(m[0], "unrequested"), "nothing")
 		_, err := m[0].GetOrLoadMany(ctx, []string{"a"}, nil)
 		wantErr(t, err, imdgo.ErrInvalid)
 	}},
@@ -207,9 +207,9 @@ var sharedLoadSpecs = []spec{
 		wantResults(t, staggered(db.getMany(m[0], "a", "b", "none"), db.getMany(m[1], "b", "c", "none"),
 			db.getMany(m[0], "a", "c", "d", "none"), db.getOne(m[2], "d"), db.getMany(m[2], "a", "b")),
 			"map[a:1 b:1] <nil>; map[b:1 c:2] <nil>; map[a:1 c:2 d:3] <nil>; 3 <nil>; map[a:1 b:1] <nil>",
-			db.queryLog(), "[[a b none] [c] [d]]")
+			db.queryLog(), "[[a b none] [c] [d] [none]]") // only a value is shared between nodes
 	}},
-	{"GetOrLoad and GetOrLoadMany share a not-found result", func(t *testing.T, s *fixture) {
+	{"concurrent calls of GetOrLoad and GetOrLoadMany each report a missing row", func(t *testing.T, s *fixture) {
 		m, db := openOnAll(t, s), new(database)
 		for _, second := range m[:2] {
 			wantResults(t,
@@ -220,14 +220,14 @@ var sharedLoadSpecs = []spec{
 	{"after a failed load, each waiting node queries its source", func(t *testing.T, s *fixture) {
 		m, db, broken := openOnAll(t, s), new(database), &database{err: errors.New("broken")}
 		wantResults(t, staggered(broken.getMany(m[0], "a", "b"), db.getMany(m[1], "b", "c")),
-			"map[] broken; map[b:2 c:1] <nil>", readLatest(m[0], "a"), "nothing")
+			"map[] broken; map[b:2 c:1] <nil>", readStored(m[0], "a"), "nothing")
 	}},
 	{"keys that change during a batch load are not stored", func(t *testing.T, s *fixture) {
 		m, db := openOnAll(t, s), new(database)
 		wantResults(t, staggered(db.getMany(m[0], "deleted", "set", "unchanged"),
 			func() string { return result(m[1].Delete(ctx, "deleted"), m[1].Set(ctx, "set", 7)) }),
-			"map[deleted:1 set:7 unchanged:1] <nil>; <nil> <nil>",
-			readLatest(m[2], "deleted"), "nothing", readLatest(m[2], "set"), "7", readLatest(m[2], "unchanged"), "1")
+			"map[deleted:1 set:1 unchanged:1] <nil>; <nil> <nil>",
+			readStored(m[2], "deleted"), "nothing", readLatest(m[2], "set"), "7", readLatest(m[2], "unchanged"), "1")
 	}},
 	{"a batch load may need several requests and operations", func(t *testing.T, s *fixture) {
 		m, db := openOnAll(t, s), new(database)
@@ -311,8 +311,8 @@ var refreshSpecs = []spec{
 			wantImmediate(t, db.getOne(m, "k"), "1 <nil>")
 			time.Sleep(50 * time.Millisecond)
 		}
-		attempts := counterSum(s, "loads_total", "error") // the second backoff is between 1 and 2 s
-		wantResults(t, result(attempts == 2 || attempts == 3, s.log.count("event=refresh_failed")), "true 1")
+		attempts := counterSum(s, "loads_total", "error") // the node pauses for 1 s, and then for 2 s
+		wantResults(t, result(attempts, s.log.count("event=refresh_failed")), "2 1")
 		time.Sleep(5 * time.Second)
 		wantResults(t, readLatest(m, "k"), "nothing")
 	}},

@@ -25,8 +25,24 @@ func wantLoad[V any](t *testing.T, m mapOf[V], key string, load func(context.Con
 	}
 }
 
-// maxStoreWait is how long GetOrLoad waits for an unresponsive cluster, both before and after the load.
+// maxStoreWait is the longest time for which GetOrLoad waits for a store.
 const maxStoreWait = 100 * time.Millisecond
+
+// A loaded value that the cluster does not take stays on its node for a time between these limits.
+const minLocalLife, maxLocalLife = 30 * time.Second, 59 * time.Second
+
+// awaitStores waits until a healthy cluster has stored the values that were loaded so far, which it does in the
+// background. It must be called in a synctest bubble.
+func awaitStores() {
+	time.Sleep(maxStoreWait)
+	synctest.Wait()
+}
+
+// readStored is readLatest after awaitStores.
+func readStored[V any](m mapOf[V], key string) string {
+	awaitStores()
+	return readLatest(m, key)
+}
 
 // loadSpecs specify GetOrLoad.
 var loadSpecs = []spec{
@@ -43,9 +59,7 @@ var loadSpecs = []spec{
 		}
 		callers.Wait()
 		wantLoad(t, openOn[int](t, s, "n1"), "k", load, 1)
-		if e, err := openOn[int](t, s, "n2").GetEntry(ctx, "k", imdgo.Linearizable); e.Value != 1 || err != nil {
-			t.Errorf("%d is stored, %v", e.Value, err)
-		}
+		wantResults(t, readStored(openOn[int](t, s, "n2"), "k"), "1")
 	}},
 	{"a failed load stores nothing", func(t *testing.T, s *fixture) {
 		m, missing := openOn[int](t, s, "n1"), errors.New("no such row")
@@ -63,7 +77,9 @@ var loadSpecs = []spec{
 	{"a loaded value does not replace a newer one", func(t *testing.T, s *fixture) {
 		m := openOn[string](t, s, "n1")
 		load := func(context.Context, string) (string, error) { return "old", m.Set(ctx, "k", "new") }
+		wantLoad(t, m, "k", load, "old")
 		wantLoad(t, m, "k", load, "new")
+		wantResults(t, readStored(m, "k"), "new")
 	}},
 	{"a load outlives its first caller, and all callers until the timeout", func(t *testing.T, s *fixture) {
 		m, canceled := openOn[int](t, s, "n1"), make(chan time.Time, 1)
@@ -232,9 +248,10 @@ var loadSpecs = []spec{
 			wantLoad(t, openOn[any](t, s, "n1"), "k", func(context.Context, string) (any, error) {
 				time.Sleep(2 * queryTime)
 				return "seven", nil
-			}, any(map[string]any{"N": int64(7)})) // stored by the other load
+			}, any("seven"))
 		})
 		callers.Wait()
+		wantResults(t, readStored(openOn[oldRelease](t, s, "n1"), "k"), "{7}")
 	}},
 	{"two releases do not overwrite each other's value forever", func(t *testing.T, s *fixture) {
 		versions := make(map[imdgo.Version]bool)
@@ -249,14 +266,13 @@ var loadSpecs = []spec{
 		}
 	}},
 	// A load reads the old row. The row changes, and the entry is removed on this node or on another.
-	// Earlier callers get the old row, and later callers trigger a new load. Only the new row is stored.
+	// Only the caller that started the load may get the old row. The others share a new load, whose row is stored.
 	{"a value that was loaded before a removal is not stored after it", func(t *testing.T, s *fixture) {
 		for name, remove := range map[string]func(m mapOf[string], c *imdgo.Cache) error{
 			"Delete": func(m mapOf[string], _ *imdgo.Cache) error { return m.Delete(ctx, "k") },
 			"Clear":  func(m mapOf[string], _ *imdgo.Cache) error { return m.Clear(ctx) },
 			"Drop":   func(_ mapOf[string], c *imdgo.Cache) error { return c.Cluster().Drop(ctx, s.name) },
 			"Set and Delete": func(m mapOf[string], _ *imdgo.Cache) error {
-				defer settle() // until the removal arrives, other nodes return this value
 				return errors.Join(m.Set(ctx, "k", "of another writer"), m.Delete(ctx, "k"))
 			},
 			"Set of an entry that expires": func(m mapOf[string], _ *imdgo.Cache) error {
@@ -270,11 +286,13 @@ var loadSpecs = []spec{
 				ok(t, m.Set(ctx, "other", "v")) // so that the partitions exist
 				var callers sync.WaitGroup
 				call := func(want string) { callers.Go(func() { wantLoad(t, m, "k", row.read, want) }) }
-				call("old")
-				call("old")
+				callers.Go(func() { row.callOverlapping(t, m, "k") })
+				settle()
+				call("new")
 				settle()
 				row.row.Store("new")
 				ok(t, remove(openOn[string](t, s, node), s.Node(node).Cache))
+				settle() // until n1 has applied the removal
 				call("new")
 				call("new")
 				settle()
@@ -283,9 +301,8 @@ var loadSpecs = []spec{
 				if n := row.reads.Load(); n != 2 {
 					t.Errorf("%s: %d loads, want 2", s.name, n)
 				}
-				e, err := openOn[string](t, s, node).GetEntry(ctx, "k", imdgo.Linearizable)
-				if e.Value != "new" || err != nil {
-					t.Errorf("%s: %q is stored, %v", s.name, e.Value, err)
+				if stored := readStored(openOn[string](t, s, node), "k"); stored != "new" {
+					t.Errorf("%s: %s is stored", s.name, stored)
 				}
 			}
 		}
@@ -293,19 +310,19 @@ var loadSpecs = []spec{
 	{"an isolated node observes its own removals", func(t *testing.T, s *fixture) {
 		m, row := openOn[string](t, s, "n1"), newGatedSource("old")
 		var callers sync.WaitGroup
-		call := func(want string) {
+		call := func(get func(key string)) {
 			for i := range 8 { // n1 replicates some of the partitions
-				callers.Go(func() { wantLoad(t, m, fmt.Sprint(i), row.read, want) })
+				callers.Go(func() { get(fmt.Sprint(i)) })
 			}
 			time.Sleep(2 * time.Second) // until the loads run
 		}
-		call("old")
+		call(func(key string) { row.callOverlapping(t, m, key) })
 		row.row.Store("new")
 		for i := range 8 {
 			ok(t, m.Delete(ctx, fmt.Sprint(i)))
 		}
 		s.Isolate("n1")
-		call("new")
+		call(func(key string) { wantLoad(t, m, key, row.read, "new") })
 		close(row.gate)
 		callers.Wait()
 	}},

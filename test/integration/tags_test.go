@@ -300,7 +300,8 @@ func TestTagInvalidatedAcrossALeaderChange(t *testing.T) {
 	}
 }
 
-func TestOnlyCallersAfterTheInvalidationLoadAgain(t *testing.T) {
+// Only the caller that has started a load gets its value if a tag is invalidated meanwhile.
+func TestCallersShareOneLoadAfterAnInvalidation(t *testing.T) {
 	t.Parallel()
 	uncached := imdgo.TTLFunc(func(string, int) time.Duration { return 0 })
 	tooMany := imdgo.TagsFunc(func(_ string, v int) []string { return append(manyKeys("", min(v, 1)*1024), "tea") })
@@ -322,7 +323,7 @@ func TestOnlyCallersAfterTheInvalidationLoadAgain(t *testing.T) {
 			wantResults(t, staggered(after(0), after(queryTime), func() string {
 				time.Sleep(2 * queryTime)
 				return result(s.Node(c.invalidator).Cache.InvalidateTags(ctx, "tea"))
-			}, after(5*queryTime), after(6*queryTime)), "1 <nil>; 1 <nil>; <nil>; 2 <nil>; 2 <nil>")
+			}, after(5*queryTime), after(6*queryTime)), "1 <nil>; 2 <nil>; <nil>; 2 <nil>; 2 <nil>")
 			db.wantQueries(t, 2)
 		}, c.opts...)
 	}

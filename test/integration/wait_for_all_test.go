@@ -131,7 +131,7 @@ func TestNoNodeServesAnInvalidatedValue(t *testing.T) {
 			c.invalidate(c.writer)
 		}
 	})
-	runFar(t, "a shadow", 3, func(t *testing.T, c *farCluster) {
+	runFar(t, "a value beside the entry of another release", 3, func(t *testing.T, c *farCluster) {
 		m := c.on(c.reader, imdgo.SchemaVersion(2))
 		for _, invalidate := range c.invalidations(c.writer) {
 			ok(t, c.on(c.writer, imdgo.WaitForAll()).Set(ctx, "k", 0))

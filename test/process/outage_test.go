@@ -188,7 +188,7 @@ func TestSurvivorIsALocalCacheForAMinute(t *testing.T) {
 	for name, disk := range map[string]bool{"in memory": false, "on disk": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			const outage, grace, localTTL = time.Minute, 5 * time.Second, 10 * time.Second
+			const outage, grace, localTTL = time.Minute, 5 * time.Second, 30 * time.Second
 			c := &cluster{t: t, disk: disk, dir: t.TempDir()}
 			t.Cleanup(c.stop)
 			all, database := c.add(3), t.TempDir()

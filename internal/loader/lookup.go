@@ -1,0 +1,134 @@
+package loader
+
+import (
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
+)
+
+// A candidate is the result of a load that started before a caller arrived: a local value, or the lack of a value that
+// the caller has waited for. The caller may have it only if its key and tags are unchanged.
+type candidate struct {
+	result result
+	value  *local.Value // tells when the load started; it is in the local cache only if the result has a value
+}
+
+// lookUp finds the entry and the valid candidate of each waiter.
+//
+// The candidates come first, because a store turns a local value into an entry. In the other order, both could miss.
+func (r *request) lookUp(waiters []*waiter) {
+	r.findCandidates(waiters)
+	r.findEntries(waiters)
+	for _, w := range waiters {
+		if w.candidate != nil && !r.isTrusted(w.candidate.value, &w.Hit) {
+			w.candidate = nil
+		}
+	}
+}
+
+// findCandidates offers each waiter its key's local value, and drops the candidates whose keys or tags have changed.
+func (r *request) findCandidates(waiters []*waiter) {
+	var offered []*waiter
+	for _, w := range waiters {
+		if v := r.group.local.Get(r.key(w.Key), r.signature); v != nil {
+			w.candidate = &candidate{result{found: true, Value: kv.Value{Bytes: v.Bytes}}, v}
+		}
+		if w.candidate != nil {
+			offered = append(offered, w)
+		}
+	}
+	if len(offered) == 0 {
+		return
+	}
+	timeout := r.timeout()
+	defer r.stopWaitingAfter(time.Now().Add(timeout))
+	forEach(split(offered, (*waiter).hit), func(batch []*waiter) {
+		keys := make([]string, len(batch))
+		values := make([]*local.Value, len(batch))
+		for i, w := range batch {
+			keys[i] = w.Key
+			values[i] = w.candidate.value
+		}
+		for i, isValid := range validate(r.ctx, timeout, batch[0].Shard, keys, values) {
+			if !isValid {
+				batch[i].candidate = nil
+				r.group.local.RemoveValue(r.key(keys[i]), values[i])
+			}
+		}
+	})
+}
+
+// findEntries reads the entries of the waiters' keys, and decides which of them must be reloaded.
+func (r *request) findEntries(waiters []*waiter) {
+	hits := make([]kv.Hit, len(waiters))
+	for i, w := range waiters {
+		hits[i].Shard = w.Shard
+		hits[i].Key = w.Key
+	}
+	responded := r.Probe(r.ctx, time.Now().Add(r.timeout()), hits)
+	if !responded {
+		r.stopWaiting()
+	}
+	for i, w := range waiters {
+		r.findRevalidated(&hits[i])
+		hits[i].Key = w.Key // the entry's key would retain the entry
+		w.Entry = hits[i].Entry
+		d := r.doubtOf(&w.Hit, r.isNested)
+		w.isReload = d != trusted
+		w.fallback = nil
+		if d == overdue && r.RefreshAfter != 0 {
+			w.fallback = r.resultOf(&w.Hit)
+		}
+	}
+}
+
+// lookUpFirst serves the hits of a request, and returns the other waiters. It counts each read, and starts the
+// refreshes that are due.
+func (r *request) lookUpFirst(waiters []*waiter) (missing []*waiter) {
+	r.lookUp(waiters)
+	var due []kv.Hit
+	for _, w := range waiters {
+		isCounted := r.IsLocal() && !r.isReadable(&w.Hit) // the caller's lookup has counted a foreign entry
+		if w.Found() && !w.isReload && !isCounted {
+			w.isDone = r.sink.putHit(r.ctx, w.index, w.Hit)
+		}
+		var isDue bool
+		switch {
+		case w.isDone:
+			isDue = r.isDue(&w.Hit)
+		case w.candidate != nil:
+			r.take(w, &w.candidate.result)
+			r.Counters.CountRead(w.isDone)
+			isDue = w.isDone && r.isLocalValueDue(w.candidate.value)
+		default:
+			r.Counters.CountRead(false)
+		}
+		if isDue {
+			due = append(due, w.Hit)
+		}
+		w.candidate = nil
+	}
+	r.startRefresh(r.source, r.opts, due)
+	return withoutDone(waiters)
+}
+
+// lookUpAgain serves the waiters whose keys have got a result since their last lookup.
+func (r *request) lookUpAgain(waiters []*waiter) {
+	if len(waiters) == 0 {
+		return
+	}
+	r.lookUp(waiters)
+	for _, w := range waiters {
+		if res := r.resultOf(&w.Hit); res != nil && !w.isReload {
+			r.take(w, res)
+		}
+		if !w.isDone && w.candidate != nil {
+			r.take(w, &w.candidate.result)
+		}
+		if w.isDone && r.failure == nil {
+			r.Counters.Shared.Add(1)
+		}
+		w.candidate = nil
+	}
+}

@@ -1,0 +1,161 @@
+package loader
+
+import (
+	"slices"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// This file decides which flight a caller waits for, and which result it receives.
+
+// poll returns the waiters of r that have an answer, and those that must look their keys up again. If there are
+// neither, it starts one fetch for those that have no flight to rely on.
+func (g *Group) poll(r *request, waiters []*waiter) (answered, looking []*waiter, _ error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var unserved []*waiter
+	for _, w := range waiters {
+		k := g.keys[r.key(w.Key)]
+		switch {
+		case w.answer != nil:
+			answered = append(answered, w)
+		case w.mustLook:
+			w.mustLook = false
+			w.candidate = w.earlier
+			w.earlier = nil
+			looking = append(looking, w)
+		case w.fallback != nil && (r.isLate || r.hasJustFailed(k)):
+			w.answer = w.fallback
+			answered = append(answered, w)
+		case !slices.ContainsFunc(k.flights, w.reliesOn):
+			unserved = append(unserved, w)
+		}
+	}
+	// A caller's function need not be safe for concurrent use.
+	mayStart := len(answered)+len(looking) == 0 && !r.isLoading && r.aborted == nil
+	if mayStart && len(unserved) > 0 {
+		g.startFetch(r, unserved)
+	}
+	return answered, looking, r.aborted
+}
+
+// reliesOn reports whether fl spares w a flight of its own. The caller holds Group.mu.
+func (w *waiter) reliesOn(fl *flight) bool {
+	r := w.request
+	f := fl.fetch
+	isOfNoUse := f.signature != r.signature || f.isAbandoned || fl.isSlow || (w.isAlone && f.owner != r)
+	switch {
+	case isOfNoUse:
+		return false
+	case fl.stamp == nil: // it asks for the lease, or waits for another node
+		return !r.isLate || f.mustLoad
+	case r.precedes(fl):
+		return true
+	}
+	return !r.isLate && !fl.isFutile.Load()
+}
+
+// precedes reports whether r arrived before the load of fl started. Only then is the result known to reflect every
+// change that the caller may know of.
+func (r *request) precedes(fl *flight) bool { return r.sequence < fl.stamp.Sequence }
+
+// startFetch starts a fetch of the waiters' keys with the function of r. The caller holds mu.
+func (g *Group) startFetch(r *request, waiters []*waiter) {
+	f := r.newFetch(r.timeout())
+	f.owner = r
+	f.scope.caller = &r.timing
+	f.mustLoad = r.isLate
+	for _, w := range waiters {
+		f.mustLoad = f.mustLoad || w.hasWaited || w.isAlone
+		f.isSecond = f.isSecond || slices.ContainsFunc(g.keys[r.key(w.Key)].flights, (*flight).isLoading)
+		fl := g.addFlight(f, w.Hit)
+		fl.isReload = w.isReload
+	}
+	r.isLoading = true
+	r.fetches = append(r.fetches, f)
+	isStarted := g.store.Go(f.run)
+	if !isStarted {
+		r.aborted = errs.ErrClosed
+		for _, fl := range f.flights {
+			g.endLocked(fl, false)
+		}
+	}
+}
+
+// answerWaiters passes the result of fl to the callers that precede it, and reports whether there were any. Later
+// callers look the key up when the flight ends. The caller holds mu.
+func (g *Group) answerWaiters(fl *flight) (isReceived bool) {
+	f := fl.fetch
+	var earlier *candidate
+	for _, w := range g.keys[f.key(fl.Key)].waiters {
+		r := w.request
+		switch {
+		case w.answer != nil || r.signature != f.signature:
+		case !w.accepts(fl):
+			w.isAlone = w.isAlone || (r.precedes(fl) && r.source.isMany())
+		case r.precedes(fl):
+			answer := fl.result
+			if r != f.owner {
+				answer = fl.result.shared()
+			}
+			w.answer = &answer
+			w.answerer = fl
+			isReceived = true
+			wait.Notify(r.woken)
+		case fl.lacksValue():
+			if earlier == nil {
+				earlier = &candidate{fl.result.shared(), local.NewValue(fl.stamp)}
+				earlier.value.Trust = minTrust
+			}
+			w.earlier = earlier
+		}
+	}
+	return isReceived
+}
+
+// accepts reports whether the result of fl is one for w. Any key can fail a batch, and GetOrLoad must return the error
+// of a function like its own.
+func (w *waiter) accepts(fl *flight) bool {
+	r := w.request
+	f := fl.fetch
+	switch {
+	case f.owner == r:
+		return true
+	case w.isAlone: // another useless result could displace its own
+		return false
+	case fl.result.err != nil:
+		return f.owner != nil && !r.source.isMany() && !f.source.isMany()
+	}
+	return fl.result.found || r.source.isMany()
+}
+
+// lacksValue reports whether fl has ended with an error or without a value, and a lookup can check that result like a
+// local value. It cannot in a map with tags, because only a value has any. The caller holds Group.mu.
+func (fl *flight) lacksValue() bool {
+	return !fl.result.hasValue() && fl.result.panic == nil && !fl.isForgotten && !fl.fetch.HasTags()
+}
+
+// rejectAnswer takes back an answer that w cannot decode.
+func (g *Group) rejectAnswer(w *waiter) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	w.answer = nil
+	w.answerer = nil
+	w.fallback = nil
+	w.isAlone = true
+}
+
+// markSlow makes the callers that rely on waiting flights load for themselves. They still use the other node's value if
+// it comes first.
+func (g *Group) markSlow(flights []*flight) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, fl := range flights {
+		if !fl.hasEnded {
+			fl.isSlow = true
+			g.keys[fl.fetch.key(fl.Key)].wake(fl, true)
+		}
+	}
+}

@@ -1,0 +1,84 @@
+package loader
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/lease"
+)
+
+const (
+	// partitionTimeout is the maximum time that a call waits for a response from a partition. It is long enough for a
+	// partition to elect a new leader, because every lookup that times out causes a load.
+	partitionTimeout = time.Second
+	// minNestedTime is the least time that a nested call takes over from its outer caller. It ends the halving of times
+	// in a cycle of loads.
+	minNestedTime = 2 * time.Millisecond
+)
+
+// responseTimeout returns the maximum time that GetOrLoad waits for a response from the cluster.
+func (l *loader) responseTimeout() time.Duration {
+	if l.IsReplicated() || l.Guarantee().Linearizable {
+		return lease.Timeout
+	}
+	return partitionTimeout
+}
+
+// timing holds the times of a request.
+type timing struct {
+	expiry   time.Time // when it times out
+	deadline time.Time // when its result is needed, also by its outer caller
+	halfTime time.Time // when it stops relying on others
+	loadTime time.Time // when its first load starts at the latest; zero once it has waited for a flight
+
+	outermost *timing     // of the call from outside any load function; may be this one
+	timedOut  atomic.Bool // the cluster has not responded in time; set only in the outermost
+}
+
+// start sets the times of a call that has the given context, or else timeout. outer is nil unless the call is nested.
+func (t *timing) start(ctx context.Context, timeout time.Duration, outer *timing) {
+	now := time.Now()
+	expiry, hasDeadline := ctx.Deadline()
+	if !hasDeadline {
+		expiry = now.Add(timeout)
+	}
+	if !hasDeadline && outer != nil && outer.expiry.After(expiry) {
+		expiry = outer.expiry
+	}
+	t.expiry = expiry
+	t.deadline = expiry
+	t.outermost = t
+	if outer != nil {
+		t.outermost = outer.outermost
+		if outer.deadline.Before(expiry) && outer.deadline.Sub(now) >= minNestedTime {
+			t.deadline = outer.deadline
+		}
+	}
+	t.halfTime = now.Add(t.deadline.Sub(now) / 2)
+	t.loadTime = now.Add(t.deadline.Sub(now) / 3)
+}
+
+// stopWaiting records that the cluster has not responded in time.
+func (t *timing) stopWaiting() { t.outermost.timedOut.Store(true) }
+
+// stopWaitingAfter calls stopWaiting if a wait has lasted until its deadline.
+func (t *timing) stopWaitingAfter(deadline time.Time) {
+	if !time.Now().Before(deadline) {
+		t.stopWaiting()
+	}
+}
+
+// timeout returns how long r may wait for the next response of the cluster: at most a third of the time left, and not
+// at all once a wait has timed out. The waits before its first load share one third, so that a slow lookup and a lost
+// lease request still leave two thirds for the load.
+func (r *request) timeout() time.Duration {
+	if r.outermost.timedOut.Load() {
+		return 0
+	}
+	limit := time.Until(r.deadline) / 3
+	if !r.loadTime.IsZero() {
+		limit = time.Until(r.loadTime)
+	}
+	return max(0, min(r.responseTimeout(), limit))
+}

@@ -1,0 +1,149 @@
+package loader
+
+import (
+	"context"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/kv/local"
+)
+
+// This file decides whether the key and the tags of a loaded value are unchanged since its load started. The history of
+// the Raft group tells, as long as the node has seen all of it: within one [local.Period]. The end of a gap changes
+// every key. This node's own writes and invalidations take effect before they reach the history; see [Group.Forget].
+
+// A check asks whether a key and its tags are unchanged since the given versions.
+type check struct {
+	key                 string
+	tags                command.Tags
+	keySince, tagsSince uint64
+}
+
+// runChecks makes checks that fit into one lease request. A check that cannot be made fails. Those that pass hold up to
+// the versions keysAt and tagsAt.
+func runChecks(ctx context.Context, timeout time.Duration, h kv.History,
+	checks []check) (passed []bool, keysAt, tagsAt uint64) {
+	keys := make([]string, len(checks))
+	var tagChecks []*kv.TagCheck
+	for i, c := range checks {
+		keys[i] = c.key
+		if len(c.tags) > 0 {
+			tagChecks = append(tagChecks, &kv.TagCheck{Tags: c.tags, Since: c.tagsSince, First: 1})
+		}
+	}
+	deadline := time.Now().Add(timeout)
+	changes := h.Changes(ctx, timeout, keys)
+	if len(tagChecks) > 0 {
+		h.CheckTags(ctx, time.Until(deadline), tagChecks)
+		tagsAt = tagChecks[0].Now
+	}
+	passed = make([]bool, len(checks))
+	for i, changed := range changes.Changed {
+		passed[i] = changed <= checks[i].keySince
+		if len(checks[i].tags) > 0 {
+			passed[i] = passed[i] && tagChecks[0].First == 0
+			tagChecks = tagChecks[1:]
+		}
+	}
+	return passed, changes.Version, tagsAt
+}
+
+// validate reports which local values of the given keys may be used, as far as changes are concerned.
+func validate(ctx context.Context, timeout time.Duration, s *kv.Shard, keys []string, values []*local.Value) []bool {
+	checks := make([]check, len(values))
+	for i, v := range values {
+		checks[i] = check{keys[i], v.Tags, v.KeyVersion.Load(), v.TagsVersion.Load()}
+	}
+	isValid, keysAt, tagsAt := runChecks(ctx, timeout, s.History(), checks)
+	period := s.Period() // last, because it may end during the checks
+	// A node that is cut off from a partition that it does not hold learns of no changes, like a local cache.
+	seesNoChanges := period.Outage != 0 && !period.HasReplica
+	for i, v := range values {
+		if isValid[i] && v.Period == period {
+			v.Advance(keysAt, tagsAt)
+		}
+		isValid[i] = v.Period == period && (isValid[i] || seesNoChanges)
+	}
+	return isValid
+}
+
+// dropChanged returns the flights of b whose values pass their checks, and the version up to which their keys are
+// unchanged. They are known to be unchanged up to since.
+func (b *batch) dropChanged(timeout time.Duration, flights []*flight, since uint64) ([]*flight, uint64) {
+	checks := make([]check, len(flights))
+	for i, fl := range flights {
+		checks[i] = check{fl.Key, fl.loaded().Tags, since, b.stamp.TagsSince()}
+	}
+	passed, keysAt, _ := runChecks(context.Background(), timeout, b.shard, checks)
+	unchanged := make([]*flight, 0, len(flights))
+	for i, fl := range flights {
+		if passed[i] {
+			unchanged = append(unchanged, fl)
+		}
+	}
+	return unchanged, keysAt
+}
+
+// isHidden reports whether this node has a pending invalidation that would remove the flight's value.
+func (fl *flight) isHidden() bool {
+	return fl.Shard.Hides(fl.Key) || fl.Shard.HidesTags(fl.loaded().Tags)
+}
+
+// markFutile marks the running loads whose values will fail their checks, so that r does not wait for them. It only
+// saves time.
+func (r *request) markFutile(loading []*flight) {
+	if len(loading) == 0 {
+		return
+	}
+	timeout := r.timeout()
+	defer r.stopWaitingAfter(time.Now().Add(timeout))
+	forEach(split(loading, (*flight).hit), func(flights []*flight) {
+		s := flights[0].Shard
+		changed := s.History().Changes(r.ctx, timeout, keysOf(flights)).Changed
+		period := s.Period()
+		for i, fl := range flights {
+			hasChanged := changed != nil && changed[i] > fl.stamp.Version
+			if hasChanged || fl.stamp.Period != period {
+				fl.isFutile.Store(true)
+			}
+		}
+	})
+}
+
+// Forget evicts the local value of a key, and keeps the results of its running loads from all later callers.
+func (g *Group) Forget(name, key string) {
+	k := local.Key{Map: name, Key: key}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.local.Remove(k)
+	if state := g.keys[k]; state != nil {
+		state.forget()
+	}
+}
+
+// ForgetAll is Forget for all keys of a map.
+func (g *Group) ForgetAll(name string) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.local.Clear(name)
+	for key, state := range g.keys {
+		if key.Map == name {
+			state.forget()
+		}
+	}
+}
+
+// ForgetTags is Forget for the values that carry one of the tags.
+func (g *Group) ForgetTags(tags command.Tags) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.local.InvalidateTags(tags, g.sequence.Add(1))
+}
+
+func (k *keyState) forget() {
+	for _, fl := range k.flights {
+		fl.isForgotten = true
+		fl.isFutile.Store(true)
+	}
+}
