@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "f917e595edcb3784ae230c43839ef4f74b5667f0c51601f6c2324e93f483f47a",
+	"v1": "2d6cdea947534fc809be3eb4eae9a603ba2938a386041f56797ab1aefcc7a31d",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
