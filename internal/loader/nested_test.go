@@ -1,0 +1,158 @@
+package loader_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+)
+
+// Rule 9: a nested call has the deadline of its outer caller, and skips the cache next to a partitioned map. Each wait
+// for the cluster takes a fraction of the time left.
+
+// from returns a load function that reads its key from m.
+func from(m anyMap, load loadFunc) loadFunc {
+	return func(ctx context.Context, key int) (int, error) { return m.GetOrLoad(ctx, key, load) }
+}
+
+func TestNestedCallHasTheDeadlineOfItsOuterCaller(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		outer := f.replicated(1, "outer")
+		inner := f.replicated(1, "inner")
+		f.start(inner, 1, returning(1, 2*time.Second))
+		time.Sleep(slow)
+		f.startWithin(time.Second, outer, 1, from(inner, returning(2, slow))).want(2).after(time.Second/2+slow, 2)
+
+		// That may also be later than the cache's timeout.
+		f.startWithin(time.Minute, outer, 2, from(inner, returning(2, 2*timeout))).want(2)
+	})
+}
+
+func TestNestedCallReloadsAnEntryFromBeforeACrash(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		inner := f.open()[1]
+		outer := f.replicated(1, "outer")
+		f.start(inner, 1, returning(100, 0)).want(100)
+		f.crash(time.Second)
+		f.start(inner, 1, returning(101, 0)).want(100)
+		f.start(outer, 1, from(inner, returning(101, 0))).want(101)
+	})
+}
+
+func TestWaitsForTheClusterTakeAFractionOfTheTime(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		outer := f.replicated(1, "outer")
+		inner := f.replicated(1, "inner")
+		partitioned := f.partitioned(1, "partitioned", imdgo.Linearizable)
+		f.cluster.Isolate(f.nodes[1].Name)
+		load := returning(100, 0)
+		f.startWithin(time.Second, outer, 1, load).want(100).after(100*ms, 0)
+		f.startWithin(30*ms, outer, 2, load).want(100).after(10*ms, 0)
+		// After one timeout, neither the call nor its nested calls wait again.
+		f.startWithin(30*ms, outer, 3, from(inner, load)).want(100).after(10*ms, 0)
+		f.startWithin(30*ms, partitioned, 4, load).want(100).after(10*ms, 0)
+	})
+}
+
+func TestNestedCallSkipsTheCacheNextToAPartitionedMap(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := map[string]anyMap{"r1": f.replicated(1, "r1"), "r2": f.replicated(1, "r2"),
+			"p1": f.partitioned(1, "p1"), "p2": f.partitioned(1, "p2")}
+		key := 0
+		for _, test := range []struct {
+			outer, inner string
+			skips        bool
+		}{{"r1", "r2", false}, {"r1", "p2", true}, {"p1", "r2", true}, {"p1", "p2", true}} {
+			f.Logf("%+v", test)
+			outer := maps[test.outer]
+			inner := maps[test.inner]
+			hit := key + 1
+			running := key + 2
+			miss := key + 3
+			key += 3
+			f.start(inner, hit, returning(1, 0)).want(1)
+			f.start(inner, running, returning(1, 5*slow))
+			load := from(inner, returning(2, 0))
+			cached := 1
+			stored := 2
+			warnings := 0
+			if test.skips {
+				cached = 2
+				stored = 0
+				warnings = 1
+			}
+			f.start(outer, hit, load).want(cached)
+			f.start(outer, running, load).want(cached)
+			f.start(outer, miss, load).want(2)
+			f.wantStored(inner, hit, 1)
+			f.wantStored(inner, miss, stored)
+			f.wantStored(outer, miss, 2)
+			warning := fmt.Sprintf("event=nested_load_uncached map=%s outer_map=%s", test.inner, test.outer)
+			f.equal("warnings", f.log.count(warning), warnings)
+		}
+
+		// A partitioned map counts at any depth.
+		f.start(maps["r2"], 0, returning(1, 0)).want(1)
+		f.start(maps["p1"], 0, from(maps["r1"], from(maps["r2"], returning(2, 0)))).want(2)
+	})
+}
+
+func TestNestedBatchThatSkipsTheCacheLoadsEachKeyOnce(t *testing.T) {
+	run(t, 1, func(f *fixture) {
+		outer := f.partitioned(0, "outer")
+		inner := f.replicated(0, "inner")
+		f.must(inner.Set(bg, 1, 1))
+		db := newDatabase(0)
+		f.start(outer, 1, func(ctx context.Context, _ int) (int, error) {
+			got, err := inner.GetOrLoadMany(ctx, []int{1, 2, 1, noRow, 3, 2}, db.loadMany)
+			f.equal("values", got, map[int]int{1: 100, 2: 100, 3: 100})
+			f.wantErr(err, nil)
+			got, err = inner.GetOrLoadMany(ctx, nil, db.loadMany)
+			f.equal("values of no keys", got, map[int]int{})
+			f.wantErr(err, nil)
+			_, err = inner.GetOrLoadMany(ctx, []int{1}, failing(0, errDown).loadMany)
+			return 0, err
+		}).wantErr(errDown)
+		f.wantBatches(db, []int{1, 2, 3, noRow})
+	})
+}
+
+func TestContextIsNotNestedOnceItsFunctionHasReturned(t *testing.T) {
+	run(t, 1, func(f *fixture) {
+		outer := f.partitioned(0, "outer")
+		inner := f.replicated(0, "inner")
+		var retained context.Context
+		f.start(outer, 1, func(ctx context.Context, _ int) (int, error) {
+			retained = context.WithoutCancel(ctx)
+			return 1, nil
+		}).want(1)
+		f.start(outer, 2, returning(1, time.Second)) // another function of the map is running
+		f.startWith(retained, inner, 1, returning(1, 0)).want(1)
+		f.startWith(retained, inner, 1, returning(2, 0)).want(1)
+		f.equal("warnings", f.log.count("nested_load_uncached"), 0)
+	})
+}
+
+func TestCycleOfLoadsEnds(t *testing.T) {
+	for kind, want := range map[string]error{"replicated": imdgo.ErrTimeout, "partitioned": imdgo.ErrInvalid} {
+		t.Run(kind, func(t *testing.T) {
+			run(t, 1, func(f *fixture) {
+				m := kinds[kind](f, 0, "m")
+				db := newDatabase(0)
+				var load loadFunc
+				load = func(ctx context.Context, key int) (int, error) {
+					db.queries.Add(1)
+					return m.GetOrLoad(ctx, 1-key, load)
+				}
+				f.startWithin(time.Second, m, 0, load).wantErr(want)
+				time.Sleep(2 * timeout)
+				atMost(f, "calls of the function", db.queries.Swap(0), 1001)
+				time.Sleep(2 * timeout)
+				f.wantQueries(db, 0)
+				f.start(m, 0, returning(1, 0)).want(1).after(0, 0)
+			})
+		})
+	}
+}

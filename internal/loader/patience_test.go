@@ -1,0 +1,158 @@
+package loader_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// Rule 4: a caller loads for itself after half of its time, or if another node takes unusually long.
+
+func TestCallerLoadsForItselfAfterHalfOfItsTime(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.open()
+		for node, m := range maps[:2] { // another node, and that of the first load
+			f.start(maps[1], node, returning(1, 2*time.Second))
+			time.Sleep(slow)
+			f.startWithin(time.Second, m, node, returning(2, slow)).want(2).after(time.Second/2+slow, 1)
+		}
+
+		// It takes whichever value comes first, and loads only once.
+		own := newDatabase(time.Hour)
+		f.start(maps[1], 2, returning(1, 900*ms))
+		time.Sleep(100 * ms)
+		f.startWithin(time.Second, maps[1], 2, own.load).want(1).after(800*ms, 1)
+		f.wantQueries(own, 1)
+	})
+}
+
+// The queries become much slower than any node has seen. The first value serves all callers.
+func TestSuddenlySlowLoadTimesNobodyOut(t *testing.T) {
+	for _, query := range []time.Duration{600 * ms, 900 * ms} {
+		run(t, 5, func(f *fixture) {
+			db := newDatabase(query)
+			f.equal("timeouts", f.storm(f.warm(10*ms), db, 150, 10*ms), 0)
+			atMost(f, "queries", db.queries.Load(), 10)
+		})
+	}
+}
+
+// One node's queries take 4 s. The others usually need much less, and do not wait for it.
+func TestNodeWithSlowQueriesDoesNotBlockOthers(t *testing.T) {
+	for _, usual := range []time.Duration{quick, slow, 200 * ms} {
+		t.Run(usual.String(), func(t *testing.T) {
+			run(t, 3, func(f *fixture) {
+				maps := f.warm(usual)
+				f.start(maps[2], 1, returning(1, 4*time.Second))
+				time.Sleep(10 * ms)
+				c := f.start(maps[1], 1, returning(2, usual)).want(2)
+				atMost(f, "a healthy node's call", c.took, max(250*ms, 4*usual)+usual+10*ms)
+			})
+		})
+	}
+}
+
+// The same, while all nodes read a few keys that keep changing.
+func TestNodeWithSlowQueriesBarelyRaisesTheLatencyOfOthers(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.warm(slow)
+		random := rand.New(rand.NewPCG(1, 2))
+		var healthy []*call
+		for i := range testtier.Pick(600, 6000) {
+			key := random.IntN(10)
+			node := random.IntN(len(maps))
+			switch {
+			case i%10 == 0:
+				f.must(maps[node].Invalidate(bg, key))
+			case node == 2:
+				f.start(maps[node], key, returning(100, 4*time.Second))
+			default:
+				healthy = append(healthy, f.start(maps[node], key, returning(100, slow)))
+			}
+			time.Sleep(5 * ms)
+		}
+		var times []time.Duration
+		for _, c := range healthy {
+			times = append(times, c.want(100).took)
+		}
+		slices.Sort(times)
+		atMost(f, "p99", times[len(times)*99/100], 300*ms)
+	})
+}
+
+func TestFirstLoadOutlivesItsCallerUntilTheTimeout(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.open()[1]
+		db := newDatabase(time.Second)
+		ctx, cancel := context.WithCancel(bg)
+		c := f.startWith(ctx, m, 1, db.load)
+		time.Sleep(slow)
+		cancel()
+		c.wantErr(context.Canceled).after(slow, 0)
+		f.start(m, 1, db.load).want(100).after(time.Second-slow, 1)
+		f.wantQueries(db, 1)
+
+		f.startWithin(slow, m, 2, db.load).wantErr(imdgo.ErrTimeout).after(slow, 0)
+		time.Sleep(time.Second)
+		f.wantStored(m, 2, 100)
+
+		hanging := newDatabase(time.Hour)
+		f.startWithin(slow, m, 3, hanging.load).wantErr(imdgo.ErrTimeout)
+		time.Sleep(timeout - 2*slow)
+		f.equal("canceled queries before the timeout", hanging.canceled.Load(), 0)
+		time.Sleep(2 * slow)
+		f.equal("canceled queries after the timeout", hanging.canceled.Load(), 1)
+
+		f.start(m, 4, hanging.load).wantErr(imdgo.ErrTimeout).after(timeout, 0)
+	})
+}
+
+func TestCallerThatLeavesBeforeItsQueryLeavesTheKeyToOthers(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.open()[1]
+		unused := newDatabase(0)
+		ctx, cancel := context.WithCancel(bg)
+		first := f.startWith(ctx, m, 1, unused.load)
+		second := f.start(m, 1, returning(2, slow))
+		cancel()
+		first.wantErr(context.Canceled)
+		second.want(2).after(slow, 3)
+		f.wantQueries(unused, 0)
+	})
+}
+
+func TestLoadsWithoutCallersAreLimited(t *testing.T) {
+	run(t, 1, func(f *fixture) {
+		m := f.open()[0]
+		db := newDatabase(time.Hour)
+		for key := range 300 {
+			f.startWithin(slow, m, key, db.load)
+		}
+		time.Sleep(2 * slow)
+		f.equal("running queries", db.queries.Load()-db.canceled.Load(), 256)
+	})
+}
+
+func TestCloseFailsCallersAndCancelsLoads(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.open()
+		db := newDatabase(time.Hour)
+		f.startWithin(slow, maps[1], 1, db.load).wantErr(imdgo.ErrTimeout) // its load continues
+		f.start(maps[0], 2, returning(100, 3*time.Second))
+		calls := []*call{f.start(maps[1], 2, db.load), f.start(maps[1], 3, db.load), f.start(maps[1], 3, db.load)}
+		time.Sleep(slow)
+		calls = append(calls, f.start(maps[1], 3, db.load))
+		other := f.start(maps[2], 3, returning(100, 0))
+		f.cluster.Stop(f.nodes[1].Name)
+		for _, c := range calls {
+			atMost(f, "a call during Close", c.wantErr(imdgo.ErrClosed).took, time.Second)
+		}
+		f.equal("running queries", db.queries.Load()-db.canceled.Load(), 0)
+		atMost(f, "another node's call", other.want(100).took, time.Second)
+	})
+}

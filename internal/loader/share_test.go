@@ -1,0 +1,262 @@
+package loader_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// Rule 3: a caller receives the result of a load only if that started after it arrived. When an earlier load ends, it
+// looks the key up again.
+
+func TestLaterCallerSharesAnUnchangedResult(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.open()[1]
+		for key, err := range []error{nil, errDown, imdgo.ErrNotFound} {
+			db := failing(slow, err)
+			first := f.start(m, key, db.load)
+			time.Sleep(slow / 2)
+			f.start(m, key, db.load).wantErr(err).after(slow/2, 1)
+			first.wantErr(err)
+			f.wantQueries(db, 1)
+			time.Sleep(settle)
+		}
+		f.start(m, 1, returning(100, 0)).want(100) // no error is cached
+		f.start(m, 2, returning(100, 0)).want(100)
+	})
+}
+
+// A query returns a row, an error or no row. Meanwhile, the row is written, and its value removed.
+func TestCallerAfterARemovalGetsNoEarlierResult(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		var plain []intMap
+		for node := range f.nodes {
+			plain = append(plain, f.replicated(node, "plain", imdgo.WaitForAll()))
+		}
+		withTags := f.open(tagged, imdgo.WaitForAll())
+		key := 0
+		for name, remove := range removals {
+			maps := plain
+			if name == "InvalidateTags" {
+				maps = withTags
+			}
+			for _, err := range []error{nil, errDown, imdgo.ErrNotFound} {
+				for _, writer := range []int{1, 2} {
+					key++
+					f.Logf("%s on node %d, during a query that returns the error %v", name, writer, err)
+					first := f.start(maps[1], key, failing(slow, err).load)
+					time.Sleep(slow / 4)
+					f.must(remove(f.nodes[writer].Cache, maps[writer], key))
+					f.start(maps[1], key, returning(101, slow)).want(101)
+					first.wantErr(err)
+				}
+			}
+		}
+	})
+}
+
+func TestCallerDoesNotWaitForAnInvalidatedLoad(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.open()
+		for writer, m := range maps {
+			f.start(maps[1], writer, returning(100, time.Second))
+			time.Sleep(slow)
+			f.must(m.Invalidate(bg, writer))
+			f.start(maps[1], writer, returning(101, slow)).want(101).after(slow, 1)
+			f.calls.Wait()
+			f.wantStored(m, writer, 101)
+		}
+	})
+}
+
+// A missingRow is the error for a row that was absent at some version.
+type missingRow int
+
+func (missingRow) Error() string { return "no rows" }
+
+// A row exists at its even versions.
+type row struct {
+	mu                   sync.Mutex
+	version, invalidated int
+}
+
+func (r *row) change(invalidate func()) {
+	r.mu.Lock()
+	r.version++
+	version := r.version
+	r.mu.Unlock()
+	invalidate()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.invalidated = max(r.invalidated, version)
+}
+
+func (r *row) versions() (current, invalidated int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.version, r.invalidated
+}
+
+func (r *row) query(latency time.Duration) loadFunc {
+	return func(context.Context, int) (int, error) {
+		version, _ := r.versions()
+		time.Sleep(latency)
+		if version%2 != 0 {
+			return 0, missingRow(version)
+		}
+		return version, nil
+	}
+}
+
+// Rows change, appear and disappear under load. An error that stands for a missing row is as fresh as a value.
+func TestNoCallerGetsAnInvalidatedResult(t *testing.T) {
+	for _, longest := range []time.Duration{3 * ms, 30 * ms} {
+		t.Run(longest.String(), func(t *testing.T) {
+			run(t, 3, func(f *fixture) {
+				maps := f.open()
+				var rows [8]row
+				random := rand.New(rand.NewPCG(1, 2))
+				for i := range testtier.Pick(600, 8000) {
+					key := random.IntN(len(rows))
+					m := maps[random.IntN(len(maps))]
+					load := rows[key].query(time.Duration(random.Int64N(int64(longest))))
+					f.calls.Go(func() {
+						if i%10 == 0 {
+							rows[key].change(func() { f.wantErr(m.Invalidate(bg, key), nil) })
+							return
+						}
+						_, want := rows[key].versions()
+						got, err := m.GetOrLoad(bg, key, load)
+						var missing missingRow
+						if errors.As(err, &missing) {
+							got = int(missing)
+						} else if err != nil {
+							f.Error(err)
+						}
+						if got < want {
+							f.Errorf("got version %d (%v) after the invalidation of version %d", got, err, want)
+						}
+					})
+					time.Sleep(longest / 20)
+				}
+			})
+		})
+	}
+}
+
+func TestCallersShareASlowError(t *testing.T) {
+	for _, err := range []error{errDown, imdgo.ErrNotFound} {
+		run(t, 5, func(f *fixture) {
+			db := failing(700*ms, err)
+			atMost(f, "timeouts of 300 calls", f.storm(f.open(), db, 300, 10*ms), 120)
+			atMost(f, "queries", db.queries.Load(), 40)
+		})
+	}
+}
+
+// Any key can fail a batch, and only a batch can omit a key.
+func TestBatchSharesOnlyValuesWithGetOrLoad(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.open()[1]
+		for key, db := range map[int]*database{1: failing(slow, errDown), noRow: newDatabase(slow)} {
+			for _, delay := range []time.Duration{roundTrip / 2, slow / 2} { // before and after the query starts
+				f.calls.Go(func() {
+					_, err := m.GetOrLoadMany(bg, []int{key}, db.loadMany)
+					f.wantErr(err, db.err)
+				})
+				time.Sleep(delay)
+				f.start(m, key, returning(7, 0)).want(7)
+				f.must(m.Delete(bg, key))
+			}
+		}
+		f.start(m, 2, failing(slow, errDown).load)
+		f.equal("batch", f.readMany(m, newDatabase(0), 2), map[int]int{2: 100})
+	})
+}
+
+func TestPanicAndGoexitReachTheCallersOfTheLoad(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.open()[1]
+		ending := func(end func()) loadFunc {
+			return func(context.Context, int) (int, error) {
+				time.Sleep(slow)
+				end()
+				return 0, nil
+			}
+		}
+		panics := ending(func() { panic("bug") })
+		for _, c := range []*call{f.start(m, 1, panics), f.start(m, 1, returning(100, 0))} {
+			if !strings.Contains(fmt.Sprint(c.wait().panic), "bug") {
+				f.Errorf("got %d, the error %v and the panic %v, want the function's panic", c.value, c.err, c.panic)
+			}
+		}
+		for _, c := range []*call{f.start(m, 1, ending(runtime.Goexit)), f.start(m, 1, returning(100, 0))} {
+			if !strings.Contains(fmt.Sprint(c.wait().err), "Goexit") {
+				f.Errorf("got %d and the error %v, want an error about Goexit", c.value, c.err)
+			}
+		}
+		f.equal("logged panics", f.log.count("event=load_panicked"), 0)
+
+		// A later caller loads for itself. A panic that reaches nobody is logged.
+		f.startWithin(slow/2, m, 1, panics).wantErr(imdgo.ErrTimeout)
+		f.start(m, 1, returning(100, 0)).want(100)
+		f.equal("logged panics", f.log.count("event=load_panicked"), 1)
+	})
+}
+
+// A pausingContext sleeps in one of the calls of its methods, as if its goroutine were preempted there.
+type pausingContext struct {
+	context.Context
+	callsLeft atomic.Int64
+	pause     time.Duration
+}
+
+func (c *pausingContext) count() {
+	if c.callsLeft.Add(-1) == -1 {
+		time.Sleep(c.pause)
+	}
+}
+
+func (c *pausingContext) Deadline() (time.Time, bool) {
+	c.count()
+	return c.Context.Deadline()
+}
+
+func (c *pausingContext) Err() error {
+	c.count()
+	return c.Context.Err()
+}
+
+// A load ends, or is even stored, at each point at which a second caller uses its context. One of those lies between
+// its lookup and its joining the load.
+func TestCallerDoesNotMissALoadThatEndsAsItArrives(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.warm(quick)[1]
+		key := 0
+		for _, pause := range []time.Duration{2 * quick, settle} {
+			for calls := int64(0); ; calls++ {
+				key++
+				db := newDatabase(quick)
+				ctx := &pausingContext{Context: bg, pause: pause}
+				ctx.callsLeft.Store(calls)
+				f.start(m, key, db.load)
+				f.startWith(ctx, m, key, db.load).want(100)
+				f.wantQueries(db, 1)
+				time.Sleep(settle)
+				if ctx.callsLeft.Load() >= 0 {
+					break
+				}
+			}
+		}
+	})
+}
