@@ -131,7 +131,7 @@ func (f *fetch) awaitOthers(b *batch, flights []*flight) {
 		timer := panics.AfterFunc(f.Store.Fail, patience, func() { g.markSlow(flights) })
 		defer timer.Stop()
 	}
-	for waiting := flights; len(waiting) > 0; {
+	for waiting := flights; len(waiting) > 0 && f.ctx.Err() == nil; {
 		isBusy, index, err := b.leases.Await(f.ctx, f.responseTimeout(), keysOf(waiting))
 		if err != nil {
 			return // the callers load for themselves

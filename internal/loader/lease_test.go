@@ -1,6 +1,7 @@
 package loader_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -57,6 +58,21 @@ func TestNodeLoadsIfTheLeaseHolderDoesNot(t *testing.T) {
 		c := f.startWithin(time.Minute, maps[0], 2, returning(100, 0))
 		f.cluster.Kill(f.nodes[2].Name)
 		atMost(f, "wait for a dead node", c.want(100).took, time.Second)
+	})
+}
+
+// The leader serves its own polls without the network, which would otherwise report their cancellation. If it kept
+// polling, virtual time would stand still.
+func TestLeaderStopsPollingWhenItsCallerLeaves(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.open()
+		holder := f.start(maps[1], 1, returning(100, time.Second))
+		time.Sleep(roundTrip)
+		ctx, cancel := context.WithCancel(bg)
+		waiter := f.startWith(ctx, maps[0], 1, returning(1, 0))
+		cancel()
+		waiter.wantErr(context.Canceled)
+		holder.want(100)
 	})
 }
 
