@@ -255,7 +255,7 @@ func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions) (V,
 		return t.Read(guard.Context(ctx), key, opts)
 	}
 	h := t.Peek(key)
-	if !h.Found() {
+	if !h.Found() || !t.format.CanRead(h.Format) { // a pending store may replace a foreign entry
 		return t.Read(guard.Context(ctx), key, opts)
 	}
 	v, err := t.DecodeHit(context.Background(), &h)

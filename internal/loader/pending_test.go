@@ -64,6 +64,21 @@ func TestLoadedValueIsVisibleAtOnce(t *testing.T) {
 	}
 }
 
+// The entries belong to a release that has stopped.
+func TestLoadedValueIsVisibleOverAForeignEntry(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		old := f.replicated(2, "m", imdgo.SchemaVersion(1))
+		for key := range 200 {
+			f.calls.Go(func() { f.wantErr(old.Set(bg, key, 1), nil) })
+		}
+		f.calls.Wait()
+		f.cluster.Stop(f.nodes[2].Name)
+		m := f.replicated(1, "m", imdgo.SchemaVersion(2))
+		time.Sleep(time.Minute)
+		f.checkVisible(m, quick, func(int) {})
+	})
+}
+
 // checkVisible loads keys below 200, each after a call of prepare, and reads them during their stores.
 func (f *fixture) checkVisible(m intMap, query time.Duration, prepare func(key int)) {
 	const step = roundTrip / 2
