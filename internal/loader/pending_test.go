@@ -1,14 +1,17 @@
 package loader_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
-	"runtime"
-	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // Rule 5: a loaded value first becomes a local value, and its callers return.
@@ -106,35 +109,73 @@ func (f *fixture) checkVisible(m intMap, query time.Duration, prepare func(key i
 	}
 }
 
-// Readers run in parallel with the stores that turn local values into entries, and must find one or the other.
-func TestLookupDoesNotMissAValueWhileItIsStored(t *testing.T) {
-	run(t, 3, func(f *fixture) {
-		const keys = 8
-		m := f.warm(quick)[1]
-		for round := range testtier.Pick(3, 100) {
-			db := newDatabase(quick)
-			for key := range keys {
-				f.start(m, round*keys+key, db.load)
-			}
-			f.calls.Wait()
-			var readers sync.WaitGroup
-			for key := round * keys; key < (round+1)*keys; key++ {
-				readers.Go(func() {
-					for range 6 { // messages arrive at these moments
-						for range 20 {
-							f.wantLocal(m, key, 100)
-							runtime.Gosched()
-						}
-						time.Sleep(roundTrip / 2)
-					}
-				})
-				readers.Go(func() {
-					_, err := m.GetEntry(bg, key) // starts the store
-					f.wantErr(err, nil)
-				})
-			}
-			readers.Wait()
+// A pausingMap can pause a caller when that decodes a value, as if its goroutine were preempted there. It cannot decode
+// the value 0.
+type pausingMap struct {
+	*imdgo.Map[int, *byte]
+	pause   atomic.Int64 // of the next decoding
+	queries atomic.Int64
+}
+
+// pausingMap opens a map with quick loads on a follower.
+func (f *fixture) pausingMap() *pausingMap {
+	m := new(pausingMap)
+	marshal := func(v *byte) ([]byte, error) { return []byte{*v}, nil }
+	unmarshal := func(data []byte, v *byte) error {
+		time.Sleep(time.Duration(m.pause.Swap(0)))
+		*v = data[0]
+		if *v == 0 {
+			return errors.New("undecodable")
 		}
+		return nil
+	}
+	var err error
+	m.Map, err = imdgo.OpenMap[int, *byte](f.nodes[1].Cache, "m", imdgo.Codec(marshal, unmarshal))
+	f.must(err)
+	for key := range warmLoads {
+		m.read(f, -1-key)
+	}
+	time.Sleep(settle)
+	return m
+}
+
+func (m *pausingMap) read(f *fixture, keys ...int) {
+	_, err := m.GetOrLoadMany(bg, keys, func(_ context.Context, keys []int) (map[int]*byte, error) {
+		m.queries.Add(1)
+		time.Sleep(quick)
+		v := byte(100)
+		return map[int]*byte{keys[0]: &v}, nil
+	})
+	f.wantErr(err, nil)
+}
+
+// A batch decodes the local value of one key after it has missed another, and before it joins the load of that. The
+// load ends meanwhile, or is even stored.
+func TestCallerDoesNotMissALoadThatEndsAsItArrives(t *testing.T) {
+	for _, pause := range []time.Duration{2 * quick, settle} {
+		run(t, 3, func(f *fixture) {
+			m := f.pausingMap()
+			time.Sleep(wait.UntilNextTick(20 * ms)) // the next stores leave in 20 ms
+			m.read(f, 1)
+			f.calls.Go(func() { m.read(f, 2) })
+			synctest.Wait()
+			m.queries.Store(0)
+			m.pause.Store(int64(pause))
+			m.read(f, 1, 2)
+			f.equal("further queries", m.queries.Load(), 0)
+		})
+	}
+}
+
+// Get finds an entry that it cannot decode. Meanwhile, the pending value replaces that.
+func TestGetDoesNotMissAValueWhoseStoreEnds(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.pausingMap()
+		f.must(m.Set(bg, 1, new(byte)))
+		m.read(f, 1)
+		m.pause.Store(int64(settle))
+		_, found := m.Get(1)
+		f.equal("found", found, true)
 	})
 }
 

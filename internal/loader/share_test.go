@@ -8,7 +8,6 @@ import (
 	"runtime"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -211,52 +210,5 @@ func TestPanicAndGoexitReachTheCallersOfTheLoad(t *testing.T) {
 		f.startWithin(slow/2, m, 1, panics).wantErr(imdgo.ErrTimeout)
 		f.start(m, 1, returning(100, 0)).want(100)
 		f.equal("logged panics", f.log.count("event=load_panicked"), 1)
-	})
-}
-
-// A pausingContext sleeps in one of the calls of its methods, as if its goroutine were preempted there.
-type pausingContext struct {
-	context.Context
-	callsLeft atomic.Int64
-	pause     time.Duration
-}
-
-func (c *pausingContext) count() {
-	if c.callsLeft.Add(-1) == -1 {
-		time.Sleep(c.pause)
-	}
-}
-
-func (c *pausingContext) Deadline() (time.Time, bool) {
-	c.count()
-	return c.Context.Deadline()
-}
-
-func (c *pausingContext) Err() error {
-	c.count()
-	return c.Context.Err()
-}
-
-// A load ends, or is even stored, at each point at which a second caller uses its context. One of those lies between
-// its lookup and its joining the load.
-func TestCallerDoesNotMissALoadThatEndsAsItArrives(t *testing.T) {
-	run(t, 3, func(f *fixture) {
-		m := f.warm(quick)[1]
-		key := 0
-		for _, pause := range []time.Duration{2 * quick, settle} {
-			for calls := int64(0); ; calls++ {
-				key++
-				db := newDatabase(quick)
-				ctx := &pausingContext{Context: bg, pause: pause}
-				ctx.callsLeft.Store(calls)
-				f.start(m, key, db.load)
-				f.startWith(ctx, m, key, db.load).want(100)
-				f.wantQueries(db, 1)
-				time.Sleep(settle)
-				if ctx.callsLeft.Load() >= 0 {
-					break
-				}
-			}
-		}
 	})
 }

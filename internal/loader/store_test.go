@@ -168,27 +168,21 @@ func zeros(size int) func(context.Context, int) ([]byte, error) {
 	}
 }
 
-// The node has loaded values for more than 10 s of its link. The window lets 0.7 s of them be in flight.
-func TestRemovalsOvertakePendingStores(t *testing.T) {
+// A large value fills the window for 5 s. A refresh then finds that its row is gone.
+func TestRemovalBypassesAFullWindow(t *testing.T) {
 	run(t, 3, func(f *fixture) {
-		m := f.chokedMap(imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Second))
-		f.must(m.SetMany(bg, map[int][]byte{-1: nil, -2: nil}))
-		time.Sleep(time.Second)
-		for key := range 120 {
-			_, err := m.GetOrLoad(bg, key, zeros(20_000))
-			f.must(err)
-		}
+		m := f.chokedMap(refreshing...)
+		f.must(m.Set(bg, 1, nil))
+		time.Sleep(refreshAfter)
+		_, err := m.GetOrLoad(bg, 2, zeros(1_000_000))
+		f.must(err)
 		time.Sleep(settle)
-		_, err := m.GetOrLoad(bg, -1, func(context.Context, int) ([]byte, error) {
-			return nil, imdgo.ErrNotFound
-		})
-		f.must(err) // it has started a refresh, which removes the entry
-		start := time.Now()
-		f.must(m.Delete(bg, -2))
-		atMost(f, "Delete", time.Since(start), time.Second)
+		_, err = m.GetOrLoad(bg, 1, func(context.Context, int) ([]byte, error) { return nil, imdgo.ErrNotFound })
+		f.must(err)
 		time.Sleep(2 * time.Second)
-		_, found := m.TTL(-1)
-		f.equal("the refreshed key has an entry", found, false)
+		f.equal("entries", m.Len(), 0)
+		time.Sleep(5 * time.Second)
+		f.equal("entries after the large store", m.Len(), 1)
 	})
 }
 
