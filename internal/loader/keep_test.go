@@ -83,8 +83,8 @@ func TestNewReleaseLoadsEachKeyOncePerNode(t *testing.T) {
 	})
 }
 
-// An invalidation is lost, because its node crashes or is cut off. No value outlives that by more than a minute: neither
-// one whose store was pending, nor one that a new release keeps beside an old release's entry.
+// An invalidation is lost, because its node crashes or is cut off. No value outlives that by more than a minute:
+// neither one whose store was pending, nor one that a new release keeps beside an old release's entry.
 func TestLostInvalidationEndsLocalValues(t *testing.T) {
 	const keys = 20
 	faults := map[string]func(*fixture){

@@ -9,8 +9,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// Rule 2: on a miss, the caller joins its node's load of the key, or starts one. A load takes the leader's lease, unless
-// the map's loads are quick, and waits if another node has it.
+// Rule 2: on a miss, the caller joins its node's load of the key, or starts one. A load takes the leader's lease,
+// unless the map's loads are quick, and waits if another node has it.
 
 func TestMissWaitsOnlyForItsLease(t *testing.T) {
 	run(t, 3, func(f *fixture) {

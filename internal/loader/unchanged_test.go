@@ -15,9 +15,9 @@ import (
 func TestWriteBeatsALoadAndItsStore(t *testing.T) {
 	type write func(c *imdgo.Cache, m intMap, key, v int) error
 	writes := map[string]write{
-		"Set":            func(_ *imdgo.Cache, m intMap, key, v int) error { return m.Set(bg, key, v) },
-		"SetMany":        func(_ *imdgo.Cache, m intMap, key, v int) error { return m.SetMany(bg, map[int]int{key: v}) },
-		"SetThatExpires": func(_ *imdgo.Cache, m intMap, key, v int) error { return m.Set(bg, key, v, imdgo.TTL(ms)) },
+		"Set":      func(_ *imdgo.Cache, m intMap, key, v int) error { return m.Set(bg, key, v) },
+		"SetMany":  func(_ *imdgo.Cache, m intMap, key, v int) error { return m.SetMany(bg, map[int]int{key: v}) },
+		"Expiring": func(_ *imdgo.Cache, m intMap, key, v int) error { return m.Set(bg, key, v, imdgo.TTL(ms)) },
 		"Update": func(_ *imdgo.Cache, m intMap, key, v int) error {
 			_, err := m.Update(bg, key, func(int, bool) (int, error) { return v, nil })
 			return err
