@@ -2,12 +2,15 @@ package integration
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
@@ -56,5 +59,61 @@ func TestNestedLoadOnLaggingFollowerStoresNoStaleValue(t *testing.T) {
 				wantResults(t, page(follower), "1 <nil>", page(leader), "1 <nil>")
 			})
 		})
+	}
+}
+
+// A popular page is built from a cached price, and both carry the product's tag. Nothing fails, and all links are
+// equally fast, but only replicated maps apply invalidations in a common order.
+func TestPageIsNotBuiltFromAnInvalidatedPrice(t *testing.T) {
+	t.Parallel()
+	gone := canceledContext() // so that the calls do not wait
+	for name, invalidate := range map[string]productInvalidator{
+		"tag": func(cache *imdgo.Cache, _, _ mapOf[int], product string) error {
+			return cache.InvalidateTags(ctx, product)
+		},
+		"keys": func(_ *imdgo.Cache, prices, pages mapOf[int], product string) error {
+			return errors.Join(prices.Invalidate(gone, product), pages.Invalidate(gone, product))
+		},
+	} {
+		for _, kind := range []string{"replicated", "partitioned"} {
+			forEachKind(t, fmt.Sprint(name, " of ", kind, " pages"), func(t *testing.T, s *fixture) {
+				s.start(t)
+				pages := &fixture{Cluster: s.Cluster, partitioned: kind == "partitioned", name: "pages"}
+				wantFreshPages(t, s, pages, invalidate)
+			})
+		}
+	}
+}
+
+// A productInvalidator invalidates the price and the page of a product.
+type productInvalidator func(cache *imdgo.Cache, prices, pages mapOf[int], product string) error
+
+// wantFreshPages changes the prices of products while their pages are being read, with every pair of a writing and a
+// reading node. It checks that no old page remains.
+func wantFreshPages(t *testing.T, priceMap, pageMap *fixture, invalidate productInvalidator) {
+	tags := imdgo.TagsFunc(func(product string, _ int) []string { return []string{product} })
+	prices, pages := openOnAll(t, priceMap, tags), openOnAll(t, pageMap, tags)
+	slowLinks(priceMap.Cluster, time.Millisecond/4)
+	for i, product := range manyKeys("product ", 24) {
+		writer, reader := i%3, (i+1+i/3%2)%3
+		var row atomic.Int64
+		query := func(context.Context, string) (int, error) {
+			defer time.Sleep(5 * time.Millisecond)
+			return int(row.Load()), nil
+		}
+		render := reading(prices[reader], product, query)
+		wantLoad(t, pages[reader], product, render, 0)
+		time.Sleep(queryTime)
+
+		stop := callAtRate(5000, func() error {
+			_, err := pages[reader].GetOrLoad(ctx, product, render)
+			return err
+		})
+		row.Store(1)
+		ok(t, invalidate(priceMap.Node(threeNodes[writer]).Cache, prices[writer], pages[writer], product))
+		time.Sleep(30 * time.Millisecond)
+		wantResults(t, result(stop().failed), "0")
+		time.Sleep(queryTime) // until the last page is stored
+		wantLoad(t, pages[reader], product, render, 1)
 	}
 }
