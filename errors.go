@@ -19,7 +19,8 @@ import (
 //	}
 var (
 	// ErrNotFound is returned when an entry or a map does not exist. A load function returns
-	// it, or wraps it, to report that the source has no such key; see [Map.GetOrLoad].
+	// it, or wraps it, to report that the source has no such key. If [Map.GetOrLoad] was
+	// reloading an entry, it then removes that entry.
 	ErrNotFound = errs.ErrNotFound
 	// ErrClosed is returned when the cache is closing or closed, or its node has stopped after a
 	// failure.

@@ -80,7 +80,7 @@ func ExamplePartitionedMap_TTL() {
 	// Output: true <nil>
 }
 
-// If several instances miss the same key concurrently, only one of them loads the value.
+// If several instances miss the same key concurrently, normally only one of them loads the value.
 func ExamplePartitionedMap_GetOrLoad() {
 	stock, done := newStock()
 	defer done()

@@ -179,8 +179,7 @@ func (c codec) applyMap(s *kv.MapOptions) error {
 // CopyOnRead returns a [MapOption] that gives every caller a value of its own, from every read and load, so that
 // it may modify the value. Without it, the callers on a node share decoded values.
 //
-// Each read then decodes the value, and allocates its slices, maps and pointers. If a loaded value cannot be
-// encoded, each caller that was waiting for it runs its own load.
+// Each read then decodes the value, and allocates its slices, maps and pointers.
 func CopyOnRead() MapOption { return copyOnRead{} }
 
 type copyOnRead struct{}
@@ -350,8 +349,8 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 
 // RefreshAfter is a [MapOption] that reloads values in the background, so that the callers of a popular key
 // do not wait for a load. If GetOrLoad or GetOrLoadMany finds a value that is older than roughly this
-// duration, it returns the value immediately, and one node reloads it. The age counts from the last load or
-// Set.
+// duration, it returns the value immediately, and normally one node reloads it. The age counts from the last
+// load or Set.
 //
 //	imdgo.OpenMap[string, Rate](cache, "rates", imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Minute))
 //
@@ -365,7 +364,7 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 // or removes a newer value, and never resurrects a deleted entry.
 //
 // After any other error, or a panic, the entry stays until it expires, and the node logs the event
-// refresh_failed. Later calls try again, with exponential backoff.
+// refresh_failed. Later calls on that node try again, after a pause that grows to at most 30 s.
 //
 // If an invalidation may have been lost, GetOrLoad waits for the reload, as in any map. But if that fails, or
 // takes half of the caller's time, the call returns the old value.

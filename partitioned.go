@@ -181,11 +181,12 @@ func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
 // GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls load, and
 // stores and returns the result. It works like [Map.GetOrLoad], with these differences:
 //
-//   - Partitions apply invalidations independently, so their order holds only within one. Build the values of
-//     a partitioned map from the source, and build no other cached values from them.
+//   - Partitions apply invalidations independently, so their order holds only within one. A call from within a
+//     load function therefore skips the cache, and so does every GetOrLoad within load. A plain Get is not
+//     protected: do not use it to build a cached value from or for a partitioned map.
 //   - It waits up to a second for each response of a partition, to outlast an election, unless the map is
-//     [Linearizable]. Together, these waits take at most a third of the call's time.
-//   - Outside an outage, a node keeps no value of a partition that it does not hold.
+//     [Linearizable]. No wait takes more than a third of the time that the call has left.
+//   - It waits up to 100 ms for the loaded value to be stored.
 func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts ...WriteOption) (V, error) {
 	return m.loader.Load(ctx, key, load, writeOptions(opts))

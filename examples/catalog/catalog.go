@@ -32,7 +32,7 @@ func newCatalog(cache *imdgo.Cache, db *sql.DB) (*catalog, error) {
 	return &catalog{products, db}, nil
 }
 
-// get returns a product from this instance's memory. On a miss, one instance queries the database for all.
+// get returns a product from this instance's memory. On a miss, it queries the database, and shares the result.
 func (c *catalog) get(ctx context.Context, id string) (Product, error) {
 	return c.products.GetOrLoad(ctx, id, c.load)
 }
