@@ -25,7 +25,7 @@ var (
 		func(int) []byte { return bytes.Clone(load.Value) },
 		func(b []byte) bool { return len(b) > 0 && b[0] != 0 },
 	}
-	products = valueType[Product]{newProduct, func(p Product) bool { return p.use() }}
+	products = valueType[Product]{NewProduct, func(p Product) bool { return p.use() }}
 )
 
 // filled returns a new cache that holds n values.
@@ -78,8 +78,8 @@ type Seller struct {
 	Rating float64
 }
 
-// newProduct allocates every string separately, as a database driver does.
-func newProduct(i int) Product {
+// NewProduct returns the product with ID i. It allocates every string separately, as a database driver does.
+func NewProduct(i int) Product {
 	id := strconv.Itoa(10_000_000 + i)
 	return Product{
 		ID:          int64(i),
