@@ -3,14 +3,11 @@ package local
 import (
 	"context"
 	"errors"
-	"os"
-	"time"
 
 	"github.com/redis/rueidis"
 
 	"github.com/inelpandzic/imdgo/bench/internal/load"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
-	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
 // rueidisCache reads from the client-side cache of a Redis client. The client stores bytes, and Read does
@@ -21,25 +18,15 @@ type rueidisCache struct {
 }
 
 func newRueidis(int) (Cache[Session], error) {
-	addrs, err := subprocess.FreeAddrs(1)
+	server, addr, err := system.StartRedisServer(context.Background())
 	if err != nil {
 		return nil, err
 	}
-	redis, _ := system.Find("redis")
-	c := new(rueidisCache)
-	c.server, err = redis.Open(system.NodeConfig{Addrs: [][]string{addrs}, Dir: os.TempDir()})
+	client, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{addr}, ForceSingleClient: true})
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, server.Close())
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
-	if err = c.server.Ready(ctx); err == nil {
-		c.client, err = rueidis.NewClient(rueidis.ClientOption{InitAddress: addrs, ForceSingleClient: true})
-	}
-	if err != nil {
-		return nil, errors.Join(err, c.server.Close())
-	}
-	return c, nil
+	return &rueidisCache{server, client}, nil
 }
 
 func (c *rueidisCache) Set(key string, _ Session) error {

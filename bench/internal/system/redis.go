@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"strconv"
 	"strings"
@@ -77,6 +78,24 @@ type redisNode struct {
 
 func openRedis(wait bool) func(NodeConfig) (Node, error) {
 	return func(p NodeConfig) (Node, error) { return startRedis(p, wait) }
+}
+
+// StartRedisServer starts a server without replicas, and returns it with its address once it is ready.
+func StartRedisServer(ctx context.Context) (server Node, addr string, err error) {
+	addrs, err := subprocess.FreeAddrs(1)
+	if err != nil {
+		return nil, "", err
+	}
+	server, err = startRedis(NodeConfig{Addrs: [][]string{addrs}, Dir: os.TempDir()}, false)
+	if err != nil {
+		return nil, "", err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if err := server.Ready(ctx); err != nil {
+		return nil, "", errors.Join(err, server.Close())
+	}
+	return server, addrs[0], nil
 }
 
 func startRedis(p NodeConfig, wait bool) (Node, error) {
