@@ -140,6 +140,55 @@ func TestServiceFailsNoRequest(t *testing.T) {
 	}
 }
 
+// The service runs with every cache that is installed, on real processes.
+func TestReadThroughCountsStaleReads(t *testing.T) {
+	var out bytes.Buffer
+	s, err := parse(strings.Fields("-cases readthrough/1ms -rounds 1 -duration 500ms -rate 1000 -systems redis "+
+		"-caches imdgo,otter,rueidis"), &out)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.options.Progress = &out
+	s.options.Program, err = os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := &report.Report{Start: time.Now()}
+	err = suite.Do(t.Context(), s.options, r)
+	if err != nil || len(r.Notes) > 0 {
+		t.Fatalf("%v\n%s", err, &out)
+	}
+
+	const name = "readthrough/1ms"
+	caches := s.options.Caches
+	if len(s.skipped) == 0 {
+		caches = append(caches, "redis")
+	}
+	for _, cache := range caches {
+		for _, m := range []report.Metric{report.Mean, report.P99, report.CPUPerOp, report.QueriesPerRead} {
+			if v, _ := r.Lookup(name, cache, m); v <= 0 {
+				t.Errorf("%s, %s: got %v, want a positive value", cache, m, v)
+			}
+		}
+		if v, _ := r.Lookup(name, cache, report.QueriesPerRead); v >= 1000 {
+			t.Errorf("%s: %v queries per 1,000 reads, want some hits", cache, v)
+		}
+	}
+	for cache, want := range map[string]bool{"imdgo": false, "otter": true} {
+		if v, _ := r.Lookup(name, cache, report.StaleReads); (v > 0) != want {
+			t.Errorf("%s: %v stale reads; want some: %v", cache, v, want)
+		}
+	}
+}
+
+func TestSimulationRunsInChild(t *testing.T) {
+	var out bytes.Buffer
+	code := run(strings.Fields("-systems otter -caches otter -cases simulated/hits/1ms"), &out, &out)
+	if code != exitOK || !strings.Contains(out.String(), "90 % hits") {
+		t.Errorf("exit code %d:\n%s", code, &out)
+	}
+}
+
 // A child process counts the queries in virtual time.
 func TestQueriesRunInChild(t *testing.T) {
 	var out bytes.Buffer

@@ -4,13 +4,15 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
-// readmeRuns lists the flags of each run that -numbers performs. Together they must take at most nine minutes.
+// readmeRuns lists the flags of each run that -numbers performs. Together they must take at most 15 minutes.
 var readmeRuns = []string{
+	"-cases readthrough,simulated -rounds 10 -duration 2s -rate 1000 -systems redis -caches imdgo,otter,rueidis",
 	"-cases queries -systems imdgo",
 	"-cases incident -systems imdgo",
 	"-cases zipf/small,zipf/full -rounds 5 -duration 500ms -systems imdgo",
@@ -20,7 +22,7 @@ var readmeRuns = []string{
 	"-cases failover/idle,failover/cut -rounds 3 -systems imdgo,etcd,nats",
 }
 
-// readmeCaches is the value of -caches in each of readmeRuns.
+// readmeCaches is the value of -caches in each of readmeRuns that sets none.
 const readmeCaches = "imdgo,otter,otter coarse"
 
 // The files that -numbers writes.
@@ -34,7 +36,10 @@ const (
 // planReadmeRuns sets up the runs and output files of -numbers. With quick, no files are written.
 func (s *settings) planReadmeRuns(quick bool, stderr io.Writer) error {
 	for _, flags := range readmeRuns {
-		args := append(strings.Fields(flags), "-caches", readmeCaches)
+		args := strings.Fields(flags)
+		if !slices.Contains(args, "-caches") {
+			args = append(args, "-caches", readmeCaches)
+		}
 		if quick {
 			args = append(args, "-quick")
 		}

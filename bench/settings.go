@@ -52,7 +52,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	callers := flags.String("callers", "1,512", "numbers of concurrent callers")
 	quick := flags.Bool("quick", false, "run one short round of the main cases, in about two minutes; "+
 		"too noisy to quote")
-	updateReadmes := flags.Bool("numbers", false, "measure the results for the READMEs in nine minutes, and "+
+	updateReadmes := flags.Bool("numbers", false, "measure the results for the READMEs in 15 minutes, and "+
 		"write them there; with -quick, only print them")
 	flags.IntVar(&o.Rounds, "rounds", 5, "rounds per case; results are medians")
 	flags.DurationVar(&o.Duration, "duration", time.Second, "duration of each load, excluding the warm-up")
@@ -61,7 +61,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.IntVar(&o.Products, "products", 500_000, "entries in the cases zipf and uniform; a small cache has 2 %")
 	flags.DurationVar(&o.Idle, "idle", 10*time.Second, "how long to measure an idle cluster")
 	flags.DurationVar(&o.Serve, "serve", 15*time.Second, "how long to load one instance of the HTTP service")
-	flags.IntVar(&o.Rate, "rate", 2000, "requests per second to the HTTP service")
+	flags.IntVar(&o.Rate, "rate", 2000, "requests per second in the cases service and readthrough")
 	flags.StringVar(&o.Dir, "dir", "", "parent of the nodes' directories; an in-memory file system if empty")
 	flags.StringVar(&o.Profiles, "profiles", "profiles", "the directory for profiles")
 	flags.BoolVar(&o.CPUProfile, "cpuprofile", false, "write a CPU profile of each node's process during each load")

@@ -47,8 +47,8 @@ func (r *Report) callTable(title, caption string, prefixes ...string) table {
 			two := workload + "/2"
 			for _, cache := range r.systems(one) {
 				t.rows = append(t.rows, []string{CallLabels[workload], cache,
-					r.formatRange(one, cache, Time), r.formatRatio(one, cache),
-					r.formatRange(two, cache, Time), r.formatRatio(two, cache),
+					r.formatRange(one, cache, Time), r.formatRatio(one, cache, referenceCache, Time),
+					r.formatRange(two, cache, Time), r.formatRatio(two, cache, referenceCache, Time),
 					r.formatMedian(one, cache, CollectorPerOp), r.formatMedian(one, cache, Allocs),
 					r.formatMedian(one, cache, LiveHeap)})
 			}
@@ -57,11 +57,11 @@ func (r *Report) callTable(title, caption string, prefixes ...string) table {
 	return t
 }
 
-// formatRatio returns the median ratio of a cache's time to that of referenceCache in the same round, which
+// formatRatio returns the median ratio of a cache's metric to that of another cache in the same round, which
 // cancels slow changes of the machine's speed. It returns "" unless both were measured.
-func (r *Report) formatRatio(name, cache string) string {
-	f := r.find(name, cache, Time)
-	reference := r.find(name, referenceCache, Time)
+func (r *Report) formatRatio(name, cache, other string, m Metric) string {
+	f := r.find(name, cache, m)
+	reference := r.find(name, other, m)
 	if f == nil || reference == nil {
 		return ""
 	}

@@ -51,13 +51,13 @@ func formatInt(v float64) string {
 // Format formats a value of this metric.
 func (m Metric) Format(v float64) string {
 	switch m {
-	case P50, P99, Max, CPUPerOp, Time, CollectorPerOp:
+	case P50, P99, Max, CPUPerOp, Time, CollectorPerOp, Mean, QueryTime:
 		return Duration(v)
 	case HeapBytes, RSSBytes, LogBytes:
 		return fmt.Sprintf("%.0f B", v)
 	case Resident, LiveHeap:
 		return formatInt(v/(1<<20)) + " MiB"
-	case Collections, Queries, TotalQueries, PeakQueries:
+	case Collections, Queries, TotalQueries, PeakQueries, QueriesPerRead, Reads, StaleReads:
 		return formatInt(v)
 	case CorePercent:
 		return fmt.Sprintf("%.2f %%", v)

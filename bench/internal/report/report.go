@@ -57,6 +57,15 @@ const (
 	CollectorPerOp Metric = "collector's ns per op"
 	Collections    Metric = "collections"
 	Resident       Metric = "most resident bytes"
+
+	// Metrics of the service with a database.
+	Mean           Metric = "mean ns"
+	Reads          Metric = "reads"
+	StaleReads     Metric = "stale reads"
+	QueriesPerRead Metric = "queries per 1,000 reads"
+	QueryTime      Metric = "ns per query"
+	Messages       Metric = "messages per request"
+	RoundTrips     Metric = "round trips per miss on a follower"
 )
 
 // A Result holds one metric of one system in one case, with one value per round.

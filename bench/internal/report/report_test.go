@@ -103,7 +103,7 @@ func TestRatioComparesTheSameRound(t *testing.T) {
 		r.Add("zipf/full/1", imdgoName, Time, round[0])
 		r.Add("zipf/full/1", referenceCache, Time, round[1])
 	}
-	if got := r.formatRatio("zipf/full/1", imdgoName); got != "2.00" {
+	if got := r.formatRatio("zipf/full/1", imdgoName, referenceCache, Time); got != "2.00" {
 		t.Errorf("formatRatio() = %q, want 2.00", got)
 	}
 }
@@ -123,6 +123,28 @@ func TestIncidentsAreComparedWithTheSameCacheUndisturbed(t *testing.T) {
 	}
 	if got := r.incidentTable().rows; !reflect.DeepEqual(got, want) {
 		t.Errorf("rows = %q, want %q", got, want)
+	}
+}
+
+func TestReadThroughShowsRatiosAndEveryStaleRead(t *testing.T) {
+	const name = "readthrough/10ms"
+	r := new(Report)
+	for _, stale := range []float64{0, 2, 0} {
+		r.Add(name, "otter", Mean, 4e6)
+		r.Add(name, "redis", Mean, 5e6)
+		r.Add(name, "redis", Reads, 1000)
+		r.Add(name, "redis", StaleReads, stale)
+	}
+	want := [][]string{
+		{"10 ms", "otter", "4.00 ms", "", "", "", "", ""},
+		{"10 ms", "redis", "5.00 ms (1.25)", "", "", "", "2 of 3,000", ""},
+	}
+	if got := r.readThroughTable().rows; !reflect.DeepEqual(got, want) {
+		t.Errorf("rows = %q, want %q", got, want)
+	}
+	const row = "| **Queries of 10 ms:** mean read | (not measured) | 4.00 ms | 5.00 ms | (not measured) |"
+	if got := Summary(r); !strings.Contains(got, row) {
+		t.Errorf("the summary lacks %q:\n%s", row, got)
 	}
 }
 

@@ -44,6 +44,11 @@ func Summary(r *Report) string {
 	}}
 
 	var b strings.Builder
+	service := r.readThroughSummary()
+	if len(service.rows) > 0 {
+		service.markdown(&b)
+		b.WriteString("\n")
+	}
 	reads.markdown(&b)
 	b.WriteString("\n")
 	cluster.markdown(&b)

@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/local"
 	"github.com/inelpandzic/imdgo/bench/internal/node"
 	"github.com/inelpandzic/imdgo/bench/internal/queries"
+	"github.com/inelpandzic/imdgo/bench/internal/readthrough"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
@@ -21,16 +22,18 @@ const childEnv = "IMDGO_BENCH_CHILD"
 
 // The roles of child processes.
 const (
-	nodeRole    = "node"
-	cacheRole   = "cache"
-	queriesRole = "queries"
+	nodeRole        = "node"
+	cacheRole       = "cache"
+	queriesRole     = "queries"
+	readThroughRole = "readthrough"
 )
 
 // ServeIfChild returns only in the parent. A child serves calls until its standard input is closed, and cleans up.
 func ServeIfChild() {
 	nodeHost := new(node.Host)
 	cacheHost := new(local.Host)
-	hosts := map[string]any{nodeRole: nodeHost, cacheRole: cacheHost, queriesRole: queries.Host{}}
+	hosts := map[string]any{nodeRole: nodeHost, cacheRole: cacheHost, queriesRole: queries.Host{},
+		readThroughRole: readthrough.Host{}}
 	host, isChild := hosts[os.Getenv(childEnv)]
 	if !isChild {
 		return

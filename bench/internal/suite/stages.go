@@ -11,7 +11,7 @@ import (
 
 // stages returns the selected stages, in order.
 func (r *Run) stages() []stage {
-	stages := slices.Concat(r.queryStages(), r.incidentStages(), r.localStages(), r.loadStages())
+	stages := slices.Concat(r.readThroughStages(), r.queryStages(), r.incidentStages(), r.localStages(), r.loadStages())
 	add := func(title string, maxRounds int, w workload) {
 		if r.selected(w.name) && r.canRun(w) {
 			stages = append(stages, stage{w.name, title, maxRounds, r.eachSystem(w)})

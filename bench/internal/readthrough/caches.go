@@ -1,0 +1,130 @@
+package readthrough
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/maypok86/otter/v2"
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/rueidis"
+	"github.com/vmihailenco/msgpack/v5"
+
+	"github.com/inelpandzic/imdgo"
+)
+
+// Caches lists the caches that [Measure] supports, and SimulatedCaches those that [Simulate] supports.
+var (
+	Caches          = []string{"imdgo", "otter", "redis", "rueidis"}
+	SimulatedCaches = []string{"imdgo", "otter"}
+)
+
+// The capacities exceed what any workload caches.
+const (
+	imdgoMemory  = 256 << 20
+	otterEntries = 100_000
+)
+
+type loader = func(ctx context.Context, id int) (row, error)
+
+// A cache is what one instance reads through.
+type cache interface {
+	getOrLoad(ctx context.Context, id int, load loader) (row, error)
+	invalidate(ctx context.Context, id int) error
+}
+
+type imdgoCache struct{ rows *imdgo.Map[int, row] }
+
+func newImdgo(c *imdgo.Cache, ttl time.Duration) (imdgoCache, error) {
+	rows, err := imdgo.OpenMap[int, row](c, "rows", imdgo.TTL(ttl))
+	return imdgoCache{rows}, err
+}
+
+func (c imdgoCache) getOrLoad(ctx context.Context, id int, load loader) (row, error) {
+	return c.rows.GetOrLoad(ctx, id, load)
+}
+
+func (c imdgoCache) invalidate(ctx context.Context, id int) error { return c.rows.Invalidate(ctx, id) }
+
+// An otterCache belongs to one instance, so an invalidation does not reach the others.
+type otterCache struct{ rows *otter.Cache[int, row] }
+
+func newOtter(ttl time.Duration) (otterCache, error) {
+	rows, err := otter.New(&otter.Options[int, row]{
+		MaximumSize:      otterEntries,
+		ExpiryCalculator: otter.ExpiryWriting[int, row](ttl),
+	})
+	return otterCache{rows}, err
+}
+
+func (c otterCache) getOrLoad(ctx context.Context, id int, load loader) (row, error) {
+	return c.rows.Get(ctx, id, otter.LoaderFunc[int, row](load))
+}
+
+func (c otterCache) invalidate(_ context.Context, id int) error {
+	c.rows.Invalidate(id)
+	return nil
+}
+
+// A redisCache follows the cache-aside pattern, without locks, on a server that all instances share.
+type redisCache struct {
+	get func(ctx context.Context, key string) ([]byte, error) // a miss is redis.Nil or rueidis.Nil
+	set func(ctx context.Context, key string, value []byte) error
+	del func(ctx context.Context, key string) error
+}
+
+// newRedis returns a cache that asks the server for every read.
+func newRedis(addr string, ttl time.Duration) redisCache {
+	c := redis.NewClient(&redis.Options{Addr: addr, Protocol: 2, DisableIdentity: true})
+	return redisCache{
+		get: func(ctx context.Context, key string) ([]byte, error) { return c.Get(ctx, key).Bytes() },
+		set: func(ctx context.Context, key string, value []byte) error { return c.Set(ctx, key, value, ttl).Err() },
+		del: func(ctx context.Context, key string) error { return c.Del(ctx, key).Err() },
+	}
+}
+
+// newRueidis returns a cache that keeps each reply until it expires or the server invalidates it.
+func newRueidis(addr string, ttl time.Duration) (redisCache, error) {
+	c, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{addr}, ForceSingleClient: true})
+	if err != nil {
+		return redisCache{}, err
+	}
+	return redisCache{
+		get: func(ctx context.Context, key string) ([]byte, error) {
+			return c.DoCache(ctx, c.B().Get().Key(key).Cache(), ttl).AsBytes()
+		},
+		set: func(ctx context.Context, key string, value []byte) error {
+			return c.Do(ctx, c.B().Set().Key(key).Value(rueidis.BinaryString(value)).Px(ttl).Build()).Error()
+		},
+		del: func(ctx context.Context, key string) error {
+			return c.Do(ctx, c.B().Del().Key(key).Build()).Error()
+		},
+	}, nil
+}
+
+func (c redisCache) getOrLoad(ctx context.Context, id int, load loader) (r row, err error) {
+	key := strconv.Itoa(id)
+	encoded, err := c.get(ctx, key)
+	if err == nil {
+		err = msgpack.Unmarshal(encoded, &r)
+		return r, err
+	}
+	isMiss := errors.Is(err, redis.Nil) || rueidis.IsRedisNil(err)
+	if !isMiss {
+		return row{}, err
+	}
+	r, err = load(ctx, id)
+	if err != nil {
+		return row{}, err
+	}
+	encoded, err = msgpack.Marshal(r)
+	if err != nil {
+		return row{}, err
+	}
+	return r, c.set(ctx, key, encoded)
+}
+
+func (c redisCache) invalidate(ctx context.Context, id int) error {
+	return c.del(ctx, strconv.Itoa(id))
+}
