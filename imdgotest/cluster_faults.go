@@ -30,11 +30,15 @@ func (c *Cluster) Reset(a, b string) { c.network.Reset(a, b) }
 func (c *Cluster) Delay(a, b string, d time.Duration) { c.network.Delay(a, b, d) }
 
 // Advance moves every node's clock forward by d. It affects TTLs, but not timeouts or elections.
-// It waits up to a second for the nodes to check in, so that GetOrLoad does not take the jump for an outage.
+// It waits up to a second for loaded values to be stored, so that their TTLs have started, and afterwards for the nodes
+// to check in, so that GetOrLoad does not take the jump for an outage.
 //
 // Call [Cluster.Converged] first, so that every node has applied all writes. If a newly started
 // node receives an earlier write after Advance, its clock can lag by d for about a second.
 func (c *Cluster) Advance(d time.Duration) {
+	storing, stop := context.WithTimeout(context.Background(), time.Second)
+	defer stop()
+	_ = poll(storing, c.checkStored) // a store that takes longer is subject to a fault
 	c.clock.Advance(d)
 	var managers []*manage.Manager
 	for _, n := range c.Nodes() {

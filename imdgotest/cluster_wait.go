@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -114,15 +115,27 @@ func (c *Cluster) isCut(a, b *Node) bool {
 	return cut
 }
 
-// Converged waits until all running nodes report the same log index and hash from
-// [imdgo.Cache.StateHash]. Call it only while no writes are in progress. If ctx is done first,
-// Converged returns an error that lists each node's index and hash.
+// Converged waits until all running nodes have stored the values that they have loaded, and report the same log index
+// and hash from [imdgo.Cache.StateHash]. Call it only while no writes are in progress. If ctx is done first, Converged
+// returns an error that lists each node's index and hash.
 //
 // It does not compare the entries of partitioned maps; use [imdgo.Cluster.Verify] for those.
 func (c *Cluster) Converged(ctx context.Context) error {
+	if err := poll(ctx, c.checkStored); err != nil {
+		return err
+	}
 	// A hash reads every entry, so wait for the nodes that lag first. If one still does, the next poll says which.
 	_ = poll(ctx, c.compareIndexes)
 	return poll(ctx, c.compareReplicas)
+}
+
+func (c *Cluster) checkStored() error {
+	for _, n := range c.Nodes() {
+		if manage.Of(n.Cache).HasPendingStores() {
+			return fmt.Errorf("%s is still storing loaded values", n.Name)
+		}
+	}
+	return nil
 }
 
 func (c *Cluster) compareIndexes() error {

@@ -9,6 +9,16 @@ import (
 
 // This file lets the other calls on a node see a value that GetOrLoad has returned, but not yet stored.
 
+// HasPendingStores reports whether this node is storing a loaded value of any map.
+func (s *Store) HasPendingStores() bool {
+	for _, shared := range s.shared.Range {
+		if shared.(*Shared).PendingStores.Load() != 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // awaitStore waits briefly for a pending store of key.
 func (m *Map) awaitStore(ctx context.Context, key Key) {
 	if m.Shared.PendingStores.Load() != 0 {

@@ -210,3 +210,20 @@ func TestPendingValueExpires(t *testing.T) {
 		f.start(m, 1, returning(101, quick)).want(101)
 	})
 }
+
+// A user's test loads a value, and then expects it on the other nodes, or its expiry.
+func TestConvergedAndAdvanceWaitForPendingStores(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.warm(quick, imdgo.TTL(time.Hour))
+		db := newDatabase(quick)
+		f.start(maps[1], 1, db.load).want(100)
+		f.must(f.cluster.Converged(f.Context()))
+		_, found := maps[2].Get(1)
+		f.equal("found on another node", found, true)
+		f.start(maps[1], 2, db.load).want(100)
+		f.cluster.Advance(2 * time.Hour)
+		time.Sleep(settle)
+		f.start(maps[1], 2, db.load).want(100)
+		f.wantQueries(db, 3)
+	})
+}
