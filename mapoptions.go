@@ -110,7 +110,7 @@ func (o ttlFunc) applyMap(s *kv.MapOptions) error {
 // A write replaces the tags of its entry, and Update applies f to its new value. Increment tags a new entry
 // with f(key, delta), and otherwise keeps the tags, as Expire and Persist do. Tags cannot be read back.
 //
-// An entry has at most 1,024 distinct tags of 1 to 255 bytes. A write returns [ErrInvalid] for an empty tag,
+// An entry has at most 1,024 distinct tags of up to 64 KiB. A write returns [ErrInvalid] for an empty tag,
 // and [ErrTooLarge] beyond those limits. GetOrLoad returns such a value without storing it, and logs the
 // event load_store_failed.
 //

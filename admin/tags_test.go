@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/monitor"
 )
@@ -61,13 +62,24 @@ func TestPostTags(t *testing.T) {
 	}
 }
 
+func TestTagMayBeAsLongAsAKey(t *testing.T) {
+	cache := newShop(t)
+	long, longest := strings.Repeat("a", 2000), strings.Repeat("a", command.MaxKey)
+	c, m := newClient(t, Handler(cache)), taggedMap(t, cache, long, longest, longest[1:])
+	c.do("DELETE /v1/tags/"+long, "", 204)
+	c.do("POST /v1/tags:invalidate", `{"tags":["`+longest+`"]}`, 200)
+	if _, found := m.Get(longest[1:]); !found || m.Len() != 1 {
+		t.Errorf("%d entries remain, want only the one whose tag is a byte shorter", m.Len())
+	}
+}
+
 func TestInvalidTagRequestsChangeNothing(t *testing.T) {
 	cache := newShop(t)
 	c, m := newClient(t, Handler(cache)), taggedMap(t, cache, "a")
 	for _, body := range []string{"", `{}`, `{"tags":["a",""]}`, `{"tag":"a"}`, `{"tags":["a"],"tags_base64":["!"]}`} {
 		c.do("POST /v1/tags:invalidate", body, 400)
 	}
-	c.do("DELETE /v1/tags/"+strings.Repeat("a", 256), "", 413)
+	c.do("POST /v1/tags:invalidate", `{"tags":["a","`+strings.Repeat("a", command.MaxKey+1)+`"]}`, 413)
 	c.with("If-Match", `"1"`).do("DELETE /v1/tags/a", "", 400)
 	if m.Len() != 1 || len(tagEvents(cache)) != 0 {
 		t.Errorf("got %d entries and events %+v, want 1 entry and no event", m.Len(), tagEvents(cache))

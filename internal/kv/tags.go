@@ -7,8 +7,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
-// maxTagLength is the maximum length of a tag, in bytes.
-const maxTagLength = 255
+// maxTagLength is the maximum length of a tag, in bytes. Any key can serve as a tag.
+const maxTagLength = command.MaxKey
 
 // encodeTags encodes the tags of an entry, and checks them.
 func encodeTags(names []string) (command.Tags, error) {

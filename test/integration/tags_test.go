@@ -172,8 +172,8 @@ func TestFirstLoadOfNewPartitionsIsCheckedByTag(t *testing.T) {
 
 func TestInvalidTagsAreRejected(t *testing.T) {
 	t.Parallel()
-	tags := [][]string{{"a", ""}, {strings.Repeat("t", 256)}, manyKeys("", 1025),
-		append(manyKeys("", 1023), strings.Repeat("t", 255))}
+	tags := [][]string{{"a", ""}, {strings.Repeat("t", 64<<10+1)}, manyKeys("", 1025),
+		append(manyKeys("", 1023), strings.Repeat("t", 64<<10))}
 	runOnAllNodes(t, "", func(t *testing.T, s *fixture, all [3]mapOf[int]) {
 		m, cache := all[0], s.Node("n1").Cache
 		for v, want := range []error{imdgo.ErrInvalid, imdgo.ErrTooLarge, imdgo.ErrTooLarge} {
