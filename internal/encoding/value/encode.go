@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -276,7 +277,7 @@ func (p *Plan) isEmpty(v reflect.Value) bool {
 	return v.IsZero()
 }
 
-// encodeMap encodes a map. It sorts keys that are strings, so that equal maps have equal encodings.
+// encodeMap encodes a map. It sorts the keys, so that equal maps have equal encodings.
 func (e *encoder) encodeMap(p *Plan, v reflect.Value) error {
 	if err := e.msgpack.EncodeMapLen(v.Len()); err != nil {
 		return err
@@ -291,25 +292,42 @@ func (e *encoder) encodeMap(p *Plan, v reflect.Value) error {
 	}
 	key := reflect.New(p.key.typ).Elem()
 	elem := reflect.New(p.elem.typ).Elem()
-	var names []string
+	start := e.buf.Len()
+	pairs := make([]encodedPair, 0, v.Len())
 	for it := v.MapRange(); it.Next(); {
 		key.SetIterKey(it)
-		if p.key.class == classString {
-			names = append(names, key.String())
-			continue
-		}
 		elem.SetIterValue(it)
+		pair := encodedPair{start: e.buf.Len() - start}
 		if err := errors.Join(e.encode(p.key, key), e.encode(p.elem, elem)); err != nil {
 			return err
 		}
-	}
-	slices.Sort(names)
-	for _, name := range names {
-		key.SetString(name)
-		elem.Set(v.MapIndex(key))
-		if err := errors.Join(e.encode(p.key, key), e.encode(p.elem, elem)); err != nil {
-			return err
+		pair.end = e.buf.Len() - start
+		if p.key.class == classString {
+			pair.name = key.String()
 		}
+		pairs = append(pairs, pair)
 	}
+	e.sortPairs(start, pairs)
 	return nil
+}
+
+// An encodedPair is a key of a map with its element.
+type encodedPair struct {
+	name       string // the key, if it is a string
+	start, end int    // relative to the map's first pair
+}
+
+// sortPairs sorts the pairs that fill the buffer from start on: by name, or else by their bytes.
+func (e *encoder) sortPairs(start int, pairs []encodedPair) {
+	unsorted := bytes.Clone(e.buf.Bytes()[start:])
+	slices.SortFunc(pairs, func(a, b encodedPair) int {
+		if a.name != b.name {
+			return strings.Compare(a.name, b.name)
+		}
+		return bytes.Compare(unsorted[a.start:a.end], unsorted[b.start:b.end])
+	})
+	e.buf.Truncate(start)
+	for _, pair := range pairs {
+		e.buf.Write(unsorted[pair.start:pair.end])
+	}
 }

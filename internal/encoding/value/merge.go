@@ -49,8 +49,8 @@ func (p *Plan) Merge(stored, updated []byte) ([]byte, error) {
 	return b, nil
 }
 
-// decodeEqual reports whether two encodings decode to equal values. They can still differ, in the order of map
-// keys or by unknown fields. A nil encoding stands for the zero value.
+// decodeEqual reports whether two encodings decode to equal values. They can still differ, by unknown fields or as
+// [Plan.Equal] describes. A nil encoding stands for the zero value.
 func (p *Plan) decodeEqual(a, b []byte) (bool, error) {
 	if bytes.Equal(a, b) {
 		return true, nil

@@ -57,3 +57,12 @@ func TestMergeKeepsUnknownAndEqualFields(t *testing.T) {
 		}
 	}
 }
+
+func TestEqualIgnoresTheOrderOfFields(t *testing.T) {
+	type ab struct{ A, B int }
+	type ba struct{ B, A int }
+	plan, stored := mustPlan[ab](t), encoded(t, ba{2, 1})[1:]
+	if !plan.Equal(stored, encoded(t, ab{1, 2})[1:]) || plan.Equal(stored, encoded(t, ab{2, 1})[1:]) {
+		t.Error("want values to be equal if, and only if, their fields are")
+	}
+}

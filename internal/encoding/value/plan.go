@@ -327,6 +327,10 @@ func isNative(p *Plan) bool {
 		return p.mode == untyped && p.typ == timeType
 	case classPointer:
 		return !p.pointsToBytes()
+	case classMap:
+		if p.key.typ != stringType || p.elem.typ != stringType { // msgpack does not sort the keys of most others
+			return false
+		}
 	case classEncoder, classMarshaler:
 		// In an any, the encoder must see these; see encoder.tryDecode.
 		return p.mode == typed && msgpackUses(p.typ, p.class)

@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -290,7 +291,8 @@ func TestOmitemptyInAnUntypedValueFollowsTheLibrary(t *testing.T) {
 func TestLibraryEncodesThePartsThatNeedNothingElse(t *testing.T) {
 	type plain struct {
 		Base
-		Tags  map[string][]string
+		Tags  map[string]string
+		Roles []string
 		Addr  netip.Addr
 		Score float64
 	}
@@ -543,16 +545,60 @@ func TestNamesInMessages(t *testing.T) {
 	}
 }
 
-func TestEncodeSortsStringKeys(t *testing.T) {
-	c := mustCodec[any](t)
-	m := map[string]any{}
-	for i := range 100 {
-		m[fmt.Sprint(i)] = i
-	}
-	first, _ := c.Encode(m)
+// checkOneEncoding requires that v has the same bytes each time, although Go iterates over maps in a random order.
+func checkOneEncoding[V any](t *testing.T, v V) {
+	t.Helper()
+	first := encoded(t, v)
 	for range 10 {
-		if again, _ := c.Encode(m); !bytes.Equal(first, again) {
-			t.Fatal("map[string]any is encoded in a varying order")
+		if !bytes.Equal(encoded(t, v), first) {
+			t.Errorf("the encoding of a %T varies", v)
+			return
 		}
+	}
+}
+
+// checkSorted applies checkOneEncoding to a map in several places.
+func checkSorted[K comparable, E any](t *testing.T, key func(int) K, elem E) map[K]E {
+	t.Helper()
+	type defined map[K]E
+	type row struct{ M defined }
+	m := make(map[K]E)
+	for i := range 40 {
+		m[key(13*i-200)] = elem
+	}
+	checkRoundTrip(t, m)
+	checkOneEncoding(t, m)
+	checkOneEncoding(t, []*row{{m}})
+	checkOneEncoding(t, map[int][1]map[K]E{1: {m}, 2: {m}})
+	return m
+}
+
+func TestEqualMapsHaveEqualEncodings(t *testing.T) {
+	number := func(i int) int { return i }
+	for _, m := range []any{
+		checkSorted(t, strconv.Itoa, "a"), checkSorted(t, strconv.Itoa, true), checkSorted(t, strconv.Itoa, 1),
+		checkSorted(t, strconv.Itoa, label("a")), checkSorted(t, strconv.Itoa, []string{"a"}),
+		checkSorted(t, strconv.Itoa, any("a")),
+		checkSorted(t, func(i int) label { return label(strconv.Itoa(i)) }, "a"),
+	} {
+		checkOneEncoding(t, holder{m})
+		checkOneEncoding(t, m)
+	}
+	for _, m := range []any{
+		checkSorted(t, strconv.Itoa, Base{1}), checkSorted(t, number, "a"), checkSorted(t, number, when),
+		checkSorted(t, func(i int) uint16 { return uint16(i) }, any(nil)),
+		checkSorted(t, func(i int) float64 { return float64(i) }, 1),
+		checkSorted(t, func(i int) any { return []any{int64(i), strconv.Itoa(i)}[i&1] }, 1),
+	} {
+		checkOneEncoding(t, m)
+	}
+	checkSorted(t, func(i int) Base { return Base{i} }, 1)
+	checkSorted(t, func(i int) netip.Addr { return netip.AddrFrom4([4]byte{byte(i)}) }, 1)
+}
+
+func TestStringKeysAreStoredInAlphabeticalOrder(t *testing.T) {
+	text, err := value.JSON(value.Msgpack, encoded(t, map[string]int{"b": 1, "ab": 2, "": 3})[1:])
+	if want := `{"":3,"ab":2,"b":1}`; err != nil || string(text) != want {
+		t.Errorf("stored as %s, %v; want %s", text, err, want)
 	}
 }

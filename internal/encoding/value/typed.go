@@ -67,7 +67,8 @@ func (p *Plan) Validate(b []byte) error {
 	return p.decodeValue(b, pointerOf(reflect.New(p.typ)))
 }
 
-// Equal reports whether a and b are encodings of equal values. Their bytes can differ in the order of a map's keys.
+// Equal reports whether a and b are encodings of equal values. Their bytes can differ in order: another release may
+// declare the fields in another one, and a codec, such as protobuf's, need not sort the keys of a map.
 func (p *Plan) Equal(a, b []byte) bool {
 	if p.Encoding() == Raw || len(a) != len(b) {
 		return bytes.Equal(a, b)
