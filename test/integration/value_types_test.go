@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rsa"
 	"encoding/json"
+	"net"
 	"reflect"
 	"strconv"
 	"strings"
@@ -154,6 +155,24 @@ func TestRejectionsNameARemedy(t *testing.T) {
 		if err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("got %q, want an error with %q", err, want)
 		}
+	}
+}
+
+// A response that is built from a hit must equal one that is built from the loaded value.
+func TestAnyFieldRejectsWhatWouldChangeAResponse(t *testing.T) {
+	t.Parallel()
+	type row struct{ Attributes map[string]any }
+	c := newSingleNode(t)
+	rows := open[string, row](t, c, "rows")
+	for _, content := range []any{net.ParseIP("192.0.2.1"), json.RawMessage(`{"a":1}`), map[int]string{1: "a"}} {
+		want := row{map[string]any{"v": content}}
+		wantErr(t, rows.Set(ctx, "k", want), imdgo.ErrInvalid)
+		for range 2 {
+			if got, err := rows.GetOrLoad(ctx, "k", loadValue(want)); err != nil || !reflect.DeepEqual(got, want) {
+				t.Errorf("GetOrLoad = %#v, %v; want %#v", got, err, want)
+			}
+		}
+		ok(t, c.Set("k", want))
 	}
 }
 

@@ -27,11 +27,10 @@
 //
 //   - Strings, booleans, floats, times, json.Number and nil are unchanged, apart from the name of a defined type.
 //   - Integers become int64, or uint64 above math.MaxInt64.
-//   - Byte slices and byte arrays become []byte. Other slices and arrays become []any.
-//   - Maps become map[string]any, or map[any]any if a key is not a string.
+//   - Byte slices become []byte, other slices and arrays []any, and maps map[string]any.
 //   - Pointers become the value that they point to. Nil pointers, slices and maps become nil.
-//   - Values of a type that encodes itself become their encoding: []byte for binary and text.
 //
-// A struct is rejected. If the whole value is an any, a struct becomes a map instead, a json.Number a string, and
-// a time returns in UTC.
+// Structs, other types with marshaling methods, and maps without string keys are rejected, by their type. If the whole
+// value is an any, they become a map, their encoding, and a map[any]any instead. A byte array then becomes a []byte, a
+// json.Number a string, and a time returns in UTC.
 package value

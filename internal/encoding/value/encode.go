@@ -30,7 +30,7 @@ type encoder struct {
 // checks says how much of an encoding must be verified, so that readers will be able to decode it.
 type checks struct {
 	checkFit  bool // a part may be too deep or too large, or its marshaler may have written malformed bytes or nil
-	tryDecode bool // a marshaler wrote raw msgpack in an any, or no bytes, which it may not accept
+	tryDecode bool // a marshaler wrote raw msgpack in an untyped value, or no bytes, which it may not accept
 }
 
 var encoders = sync.Pool{New: func() any { return &encoder{msgpack: msgpack.NewEncoder(nil)} }}
@@ -163,7 +163,7 @@ func (e *encoder) encodeExtension(x extension) error {
 func (e *encoder) encodeOpaque(p *Plan, v reflect.Value, mayBeNil bool) (err error) {
 	pointer := v.Addr().Interface()
 	e.checkFit = e.checkFit || p.class != classCodec || p.size > largeTypeBytes
-	e.tryDecode = e.tryDecode || (p.mode != typed && p.class <= classMarshaler)
+	e.tryDecode = e.tryDecode || (p.mode == untyped && p.class <= classMarshaler)
 	var data []byte
 	switch p.class {
 	case classEncoder:

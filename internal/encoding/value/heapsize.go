@@ -192,7 +192,7 @@ func (w *heapWalk) chargeZone(t time.Time) {
 
 func (w *heapWalk) scanInterface(v reflect.Value, custom bool) {
 	content := v.Elem()
-	m := inAny
+	m := untyped
 	isStruct := content.Kind() == reflect.Struct && content.Type() != timeType
 	if custom || isStruct || content.Kind() == reflect.Pointer { // the decoder itself puts neither into an any
 		m = structural

@@ -201,7 +201,8 @@ func TestHeapSizeMatchesTheHeap(t *testing.T) {
 		"map of 15":           mapOf(15, struct{}{}),
 		"map of 1,780":        mapOf(1780, 1),
 		"large map elements":  mapOf(20, [20]int64{}),
-		"document":            []any{line, line, map[any]any{1: []byte("bytes")}},
+		"document":            []any{line, line, []byte("bytes")},
+		"keys of any type":    map[any]any{1: line, 2.5: []byte("bytes")},
 		"big integer":         new(big.Int).Lsh(big.NewInt(1), 4000),
 		"expanding marshaler": []expanding{{n: 10}, {n: 1000}},
 		"cyclic marshaler":    cyclic{n: 50},
@@ -366,7 +367,7 @@ func TestHeapSizeClipsSlicesAtAnyDepth(t *testing.T) {
 		"array":        [1]inner{{five}},
 		"map":          map[string][]int64{"a": five, "b": five},
 		"map of maps":  map[int]map[int]inner{1: {2: {five}}},
-		"any":          map[string]any{"list": five, "bytes": []byte("12345"), "map": map[int]any{1: five}},
+		"any":          map[string]any{"list": five, "bytes": []byte("12345"), "map": map[string]any{"": five}},
 		"own decoder":  sparse{},
 		"own in a map": map[string]sparse{"k": {}},
 	} {

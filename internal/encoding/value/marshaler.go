@@ -2,6 +2,7 @@ package value
 
 import (
 	"encoding"
+	"encoding/json"
 	"reflect"
 	"slices"
 
@@ -35,13 +36,17 @@ func marshalerOf(t reflect.Type, m mode) (class, bool) {
 		for isPromoted(owner, pair.encode) && owner.NumField() == 1 {
 			owner = owner.Field(0).Type
 		}
-		keepsTimeAsField := m != untyped && owner == timeType && t != timeType
-		if !isPromoted(owner, pair.encode) && !keepsTimeAsField {
+		// The methods of these types lose state, so a struct that embeds one must not inherit them.
+		keepsAsField := m != untyped && owner != t && (owner == timeType || isBigFloat(owner))
+		if !isPromoted(owner, pair.encode) && !keepsAsField {
 			return pair.class, true
 		}
 	}
 	return classRejected, false
 }
+
+// isBigFloat reports whether t is big.Float, without importing its package.
+func isBigFloat(t reflect.Type) bool { return t.PkgPath() == "math/big" && t.Name() == "Float" }
 
 // isPromoted reports whether t is a struct that embeds an implementation of iface. Package reflect cannot tell
 // whether t overrides those methods.
@@ -63,6 +68,11 @@ func hasEncodingMethod(t reflect.Type) bool {
 	return slices.ContainsFunc(methodPairs, func(pair methodPair) bool {
 		return reflect.PointerTo(t).Implements(pair.encode)
 	})
+}
+
+// marshalsItself reports whether t has a method for msgpack or for JSON, whether or not it can decode the result.
+func marshalsItself(t reflect.Type) bool {
+	return hasEncodingMethod(t) || reflect.PointerTo(t).Implements(reflect.TypeFor[json.Marshaler]())
 }
 
 // msgpackUses reports whether msgpack's reflection encodes t with the method of class c, even in a map, where it

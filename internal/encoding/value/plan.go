@@ -84,7 +84,8 @@ type mode uint8
 const (
 	// typed is for values whose readers know the type.
 	typed mode = iota
-	// inAny is for the content of an any in a typed value. It rejects structs, which would return as maps.
+	// inAny is for the content of an any in a typed value. It rejects the types that would return in another shape:
+	// structs, types with marshaling methods, and maps without string keys.
 	inAny
 	// untyped is for a Map[K, any] and for messages. It stores what msgpack's reflection would.
 	untyped
@@ -170,7 +171,7 @@ func (b *planner) plan(t reflect.Type) *Plan {
 		p.elem = b.plan(t.Elem())
 	case classSlice, classArray:
 		p.elem = b.plan(t.Elem())
-		if t.Elem().Kind() == reflect.Uint8 && p.elem.class != classCodec {
+		if p.isStoredAsBytes() {
 			p.class = byteClasses[p.class]
 		}
 	case classMap:
@@ -185,6 +186,15 @@ func (b *planner) plan(t reflect.Type) *Plan {
 		p.oneElement = reflect.ArrayOf(1, t)
 	}
 	return p
+}
+
+// isStoredAsBytes reports whether a slice or an array is. In an any, an array of bytes remains a list of numbers, as
+// it is in JSON.
+func (p *Plan) isStoredAsBytes() bool {
+	if p.elem.typ.Kind() != reflect.Uint8 || p.elem.class == classCodec || p.elem.class == classRejected {
+		return false
+	}
+	return p.class == classSlice || p.mode != inAny
 }
 
 var (
@@ -217,15 +227,19 @@ func (b *planner) classify(p *Plan) {
 		p.class = kindClasses[t.Kind()]
 	case p.codec != nil:
 		p.class = classCodec
-	case t == timeType, isLikeTime && !prefersMarshaler:
+	case t == timeType:
+		p.class = classTime
+	case b.mode == inAny && t == numberType:
+		p.class = classNumber
+	case b.mode == inAny && marshalsItself(t):
+		b.reject(p, "", "the value would return without its marshaling methods")
+	case isLikeTime && !prefersMarshaler:
 		p.class = classTime
 	case b.mode == inAny && isStruct:
 		b.reject(p, "", "a struct would not return as a struct")
-	case b.mode == inAny && t == numberType:
-		p.class = classNumber
 	case marshaler == classText && isStruct && b.storesByFields(t):
 		p.class = classStruct
-	case hasMarshaler && t.PkgPath() == "math/big" && t.Name() == "Float":
+	case isBigFloat(t):
 		b.reject(p, "", "the text of a big.Float does not keep its precision")
 	case hasMarshaler:
 		p.class = marshaler
@@ -332,7 +346,7 @@ func isNative(p *Plan) bool {
 			return false
 		}
 	case classEncoder, classMarshaler:
-		// In an any, the encoder must see these; see encoder.tryDecode.
+		// In an untyped value, the encoder must see these; see encoder.tryDecode.
 		return p.mode == typed && msgpackUses(p.typ, p.class)
 	case classBinary, classText:
 		return msgpackUses(p.typ, p.class)
@@ -368,10 +382,12 @@ func (p *Plan) parts() (parts []part) {
 // checkKey rejects a map whose keys would change. Keys of type any are checked for each value.
 func (b *planner) checkKey(p *Plan) {
 	switch {
+	case b.mode == inAny && p.key.class != classString:
+		b.reject(p, "", "a map without string keys would return as a map[any]any")
 	case p.key.class == classAny:
 	case !p.key.isStableKey():
 		b.reject(p, "", fmt.Sprintf("a key of type %s would not compare equal after decoding", p.key.typ))
-	case b.mode != typed && !p.key.isScalar():
+	case b.mode == untyped && !p.key.isScalar():
 		b.reject(p, "", fmt.Sprintf("a key of type %s cannot be decoded without its type", p.key.typ))
 	}
 }

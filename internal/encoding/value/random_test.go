@@ -124,7 +124,7 @@ func randomAny(r *rand.Rand, depth int) any {
 	case 10:
 		return map[string]any{randomString(r): randomAny(r, depth+1), "": nil}
 	default:
-		return map[any]any{r.Int64(): randomAny(r, depth+1), "k": true, r.Float64(): nil}
+		return map[string]any{}
 	}
 }
 
@@ -137,7 +137,7 @@ func TestRandomValuesRoundTrip(t *testing.T) {
 		if got := roundTrip(t, v); !reflect.DeepEqual(got, v) {
 			t.Fatalf("%+v\nround-tripped to\n%+v", v, got)
 		}
-		x := randomAny(r, 0)
+		var x any = map[any]any{r.Int64(): randomAny(r, 0), "k": randomAny(r, 0), r.Float64(): nil}
 		if got := roundTrip(t, x); !reflect.DeepEqual(got, x) {
 			t.Fatalf("%#v round-tripped to %#v", x, got)
 		}

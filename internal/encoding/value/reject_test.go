@@ -2,9 +2,11 @@ package value_test
 
 import (
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math/big"
+	"net"
 	"net/http"
 	"net/netip"
 	"reflect"
@@ -129,8 +131,77 @@ func TestEncodeRejectsAStructInAnAny(t *testing.T) {
 	rejectValue(t, []*holder{{Base{}}}, "an any in holder.X holds Base"+reason+"[*holder]")
 	rejectValue(t, holder{&Base{}}, "holds *Base"+reason)
 	rejectValue(t, holder{[]any{map[string][]Base{}}}, "holds map[string][]Base[][]"+reason)
-	rejectValue(t, holder{netip.Addr{}}, "holds netip.Addr"+reason)
-	rejectValue(t, map[string]any{"k": stamp{}}, "holds stamp"+reason+"[*map[string]interface {}]")
+	rejectValue(t, map[string]any{"k": Base{}}, "holds Base"+reason+"[*map[string]interface {}]")
+}
+
+// rejectInAnyField requires that the type T is rejected wherever it occurs in an any, even without a value of it.
+func rejectInAnyField[T any](t *testing.T, reason string) {
+	t.Helper()
+	type defined map[label]T
+	type embedding struct{ holder }
+	var zero T
+	reason += "; use a concrete type, or a Codec[*"
+	for _, content := range []any{
+		zero, &zero, (*T)(nil), []T{zero}, []T(nil), [1]T{}, [0]*T{}, map[string][]T{}, defined{},
+		[]any{map[string]any{"k": ptr(any(zero))}},
+	} {
+		rejectValue(t, holder{content}, reason)
+		rejectValue(t, []*embedding{{holder{content}}}, reason)
+		rejectValue(t, map[string]any{"k": content}, reason)
+		rejectValue(t, map[int][1]anything{1: {content}}, reason)
+	}
+}
+
+// grade is a byte that has only a JSON method, on its pointer.
+type grade uint8
+
+func (*grade) MarshalJSON() ([]byte, error) { return []byte(`"A"`), nil }
+
+func TestEncodeRejectsMarshalingMethodsInAnAny(t *testing.T) {
+	const reason = ": the value would return without its marshaling methods"
+	rejectInAnyField[net.IP](t, reason)
+	rejectInAnyField[json.RawMessage](t, reason)
+	rejectInAnyField[netip.Addr](t, reason)
+	rejectInAnyField[big.Int](t, reason)
+	rejectInAnyField[grade](t, reason)
+	rejectInAnyField[shade](t, reason)
+	rejectInAnyField[named](t, reason)
+	rejectInAnyField[garbage](t, reason)
+	rejectInAnyField[level](t, reason)
+	rejectInAnyField[date](t, reason)
+	rejectInAnyField[stamp](t, reason)
+}
+
+func TestEncodeRejectsMapsWithoutStringKeysInAnAny(t *testing.T) {
+	const reason = ": a map without string keys would return as a map[any]any"
+	rejectInAnyField[map[int]string](t, reason)
+	rejectInAnyField[map[bool]any](t, reason)
+	rejectInAnyField[map[any]any](t, reason)
+	rejectInAnyField[map[json.Number]int](t, reason)
+	rejectInAnyField[map[garbage]int](t, reason)
+	rejectInAnyField[map[[2]byte]int](t, reason)
+}
+
+func TestEmbeddedBigFloatNeedsACodec(t *testing.T) {
+	type amount struct{ big.Float }
+	type price struct{ amount }
+	type optional struct{ *big.Float }
+	type money struct {
+		big.Float
+		Currency string
+	}
+	const reason = ".Float: the text of a big.Float does not keep its precision; use a Codec[*big.Float]"
+	rejectType[*amount](t, "*amount"+reason)
+	rejectType[[]price](t, "[]price[].amount"+reason)
+	rejectType[optional](t, "optional"+reason)
+	rejectType[map[int]money](t, "map[int]money[]"+reason)
+
+	want := new(price)
+	want.SetPrec(200).Quo(big.NewFloat(1), big.NewFloat(3))
+	gob := codecOf((*big.Float).GobEncode, func(b []byte, f *big.Float) error { return f.GobDecode(b) })
+	if got := roundTrip(t, want, gob); got.Cmp(&want.Float) != 0 || got.Prec() != 200 {
+		t.Errorf("%v round-tripped to %v", want, got)
+	}
 }
 
 func TestEncodeRejectsMapKeysInAnAnyThatWouldChange(t *testing.T) {
@@ -228,5 +299,5 @@ func TestEncodeRejectsMalformedOutputOfMethods(t *testing.T) {
 	// These are well-formed, but only the type can decode them.
 	rejectValue[any](t, garbage("\xd4\x05\x01"),
 		"the encoded interface {} cannot be decoded: msgpack: unknown ext id=5")
-	rejectValue(t, holder{garbage("\x81\x90\x01")}, "the encoded holder cannot be decoded: ")
+	rejectValue[any](t, holder{garbage("\x81\x90\x01")}, "the encoded interface {} cannot be decoded: ")
 }

@@ -323,7 +323,7 @@ func TestEncodingsThatAreRegisteredWithTheLibraryAreIgnored(t *testing.T) {
 
 func TestJSONNumberInAnAnyStaysANumber(t *testing.T) {
 	checkRoundTrip(t, map[string]any{"price": json.Number("12.50"), "none": json.Number(""), "text": "12"})
-	checkRoundTrip(t, holder{map[any]any{json.Number("1"): []any{json.Number("1e400")}, "1": nil}})
+	checkRoundTrip(t, map[any]any{json.Number("1"): []any{json.Number("1e400")}, "1": nil})
 	if got := roundTrip(t, holder{[]json.Number{"1"}}); !same(got.X, []any{json.Number("1")}) {
 		t.Errorf("a list of numbers round-tripped to %#v", got.X)
 	}
@@ -348,13 +348,18 @@ var untypedCases = []struct{ in, want any }{
 	{float32(0.1), float32(0.1)}, {0.1, 0.1}, {1.0, 1.0}, {math.NaN(), math.NaN()}, {math.Inf(1), math.Inf(1)},
 	{celsius(1.5), float32(1.5)},
 	{time.Second, int64(time.Second)}, {when, when},
-	{[]byte{}, []byte{}}, {[]byte{1}, []byte{1}}, {blob{2}, []byte{2}}, {[2]byte{3, 4}, []byte{3, 4}},
+	{[]byte{}, []byte{}}, {[]byte{1}, []byte{1}}, {blob{2}, []byte{2}},
 	{[]byte(nil), nil}, {[]int(nil), nil}, {map[string]int(nil), nil}, {(*int)(nil), nil},
 	{[]int{}, []any{}}, {[]int{1, 300}, []any{int64(1), int64(300)}}, {[]string{"a"}, []any{"a"}},
 	{[2]bool{true}, []any{true, false}},
 	{[]any{uint8(1), nil, []any{[]byte{5}}}, []any{int64(1), nil, []any{[]byte{5}}}},
 	{map[string]int{}, map[string]any{}}, {map[string]int{"a": 300}, map[string]any{"a": int64(300)}},
 	{map[label]int{"a": 1}, map[string]any{"a": int64(1)}},
+	{ptr(5), int64(5)}, {ptr(ptr("x")), "x"}, {ptr(any(1)), int64(1)},
+}
+
+// wholeValueCases holds the cases that apply only if the whole value is an any.
+var wholeValueCases = []struct{ in, want any }{
 	{map[int]string{300: "x"}, map[any]any{int64(300): "x"}},
 	{map[any]any{"a": 1, 2: int8(3), nil: 4, true: 5.0},
 		map[any]any{"a": int64(1), int64(2): int64(3), nil: int64(4), true: 5.0}},
@@ -367,12 +372,9 @@ var untypedCases = []struct{ in, want any }{
 			uint64(math.MaxUint64): int64(4),
 			false:                  int64(5),
 		}},
-	{ptr(5), int64(5)}, {ptr(ptr("x")), "x"}, {ptr(any(1)), int64(1)},
-	{shade(7), []byte{7}}, {octets{1}, []byte{1, 0, 0, 0}},
-}
-
-// untypedStructs holds the cases that only an untyped value accepts.
-var untypedStructs = []struct{ in, want any }{
+	{shade(7), []byte{7}}, {octets{1}, []byte{1, 0, 0, 0}}, {[2]byte{3, 4}, []byte{3, 4}},
+	{net.IP{1, 2, 3, 4}, []byte("1.2.3.4")}, {json.RawMessage("{}"), []byte("{}")},
+	{struct{ big.Float }{*big.NewFloat(1.5)}, []byte("1.5")},
 	{NullString{"x", true}, []byte("x")}, {date(when), []byte("2023-11-14")},
 	{Base{1}, map[string]any{"ID": int64(1)}}, {&Base{1}, map[string]any{"ID": int64(1)}}, {asArray{
 		A: 1,
@@ -384,7 +386,7 @@ var untypedStructs = []struct{ in, want any }{
 }
 
 func TestValuesInAnAnyDecodeToBasicTypes(t *testing.T) {
-	for _, c := range slices.Concat(untypedCases, untypedStructs) {
+	for _, c := range slices.Concat(untypedCases, wholeValueCases) {
 		if got := roundTrip(t, c.in); !same(got, c.want) {
 			t.Errorf("%T %#v round-tripped to %T %#v, want %T %#v", c.in, c.in, got, got, c.want, c.want)
 		}
@@ -408,6 +410,19 @@ func TestEveryAnyInATypeDecodesToBasicTypes(t *testing.T) {
 			if !same(got, c.want) {
 				t.Errorf("%s: %T %#v round-tripped to %T %#v, want %#v", where, c.in, c.in, got, got, c.want)
 			}
+		}
+	}
+}
+
+func TestContentOfAnAnyKeepsItsJSON(t *testing.T) {
+	for _, content := range []any{
+		[2]byte{1, 2}, &octets{1}, [][0]byte{{}}, []octet{1}, blob{1}, time.Second, &when, []time.Time{when},
+		map[label][]*celsius{"a": {ptr(celsius(0.1)), nil}}, url.Values{"a": {"b"}}, []json.Number{"1.50"},
+	} {
+		want, wantErr := json.Marshal(holder{content})
+		got, err := json.Marshal(roundTrip(t, holder{content}))
+		if err != nil || wantErr != nil || !bytes.Equal(got, want) {
+			t.Errorf("%T: got %s, %v; want %s, %v", content, got, err, want, wantErr)
 		}
 	}
 }

@@ -263,6 +263,15 @@ func TestDecimalsAndUUIDs(t *testing.T) {
 	}
 }
 
+func TestUUIDInAnAnyIsRejected(t *testing.T) {
+	type row struct{ Attributes datatypes.JSONMap }
+	for _, content := range []any{uuid.New(), []uuid.UUID{}, datatypes.JSON(`{}`), datatypes.Date(midnight)} {
+		wantRemedy(t, row{datatypes.JSONMap{"v": content}}, "use a concrete type, or a Codec[*types.row]")
+	}
+	want := row{datatypes.JSONMap{"id": [16]byte(uuid.New()), "at": midnight}} // as pgx scans these columns
+	wantSameJSON(t, roundTrip(t, want), want)
+}
+
 func TestCertificateVerifiesASignature(t *testing.T) {
 	// As in docs/types.md.
 	certificates := imdgo.Codec(
