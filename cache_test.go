@@ -101,13 +101,13 @@ func TestUntypedValueRoundTrip(t *testing.T) {
 	now := time.Now()
 	for i, v := range []struct{ set, get any }{
 		{"text", "text"}, {"", ""}, {[]byte{0, 255}, []byte{0, 255}}, {nil, nil}, {true, true}, {false, false},
-		{1, int64(1)}, {int8(-128), int64(-128)}, {int16(300), int64(300)}, {uint8(200), int64(200)},
+		{1, 1}, {int8(-128), int64(-128)}, {int16(300), int64(300)}, {uint8(200), int64(200)},
 		{int64(1<<53 + 1), int64(1<<53 + 1)}, {int64(math.MinInt64), int64(math.MinInt64)},
 		{int64(math.MaxInt64), int64(math.MaxInt64)}, {uint64(math.MaxUint64), uint64(math.MaxUint64)},
 		{uint64(7), int64(7)},
 		{1.5, 1.5}, {float32(0.1), float32(0.1)}, {math.Inf(-1), math.Inf(-1)}, {time.Minute, int64(time.Minute)},
-		{[]int{1, 2}, []any{int64(1), int64(2)}}, {[]any{"a", nil}, []any{"a", nil}}, {[]string{}, []any{}},
-		{map[string]int{"a": 1}, map[string]any{"a": int64(1)}}, {map[int]string{1: "a"}, map[any]any{int64(1): "a"}},
+		{[]int{1, 2}, []any{1, 2}}, {[]any{"a", nil}, []any{"a", nil}}, {[]string{}, []any{}},
+		{map[string]int{"a": 1}, map[string]any{"a": 1}}, {map[int]string{1: "a"}, map[any]any{1: "a"}},
 		{map[string]any{"a": []any{map[string]any{"b": int64(300)}}},
 			map[string]any{"a": []any{map[string]any{"b": int64(300)}}}},
 		{person{Name: "A"}, map[string]any{"Name": "A", "Born": time.Time{}, "t": nil, "Boss": nil, "Extra": nil}},
@@ -506,7 +506,7 @@ func TestReadersWithOtherTypesDoNotChangeARead(t *testing.T) {
 			if got, _, err := readAs[point](t, c, "points"); got != (point{1, 2}) {
 				t.Errorf("a reader of structs got %v, %v", got, err)
 			}
-			want := map[string]any{"X": int64(1), "Y": int64(2)}
+			want := map[string]any{"X": 1, "Y": 2}
 			if got, _, err := readAs[any](t, c, "points"); !reflect.DeepEqual(got, want) {
 				t.Errorf("a reader of any got the %T %v, %v, want %v", got, got, err, want)
 			}
@@ -644,7 +644,7 @@ func TestInvalidReadOptions(t *testing.T) {
 		}
 	}
 	all := []imdgo.ReadOption{imdgo.Eventual, imdgo.Linearizable, imdgo.MaxStaleness(time.Hour)}
-	if e, err := m.GetEntry(t.Context(), "k", all...); err != nil || e.Value != int64(1) {
+	if e, err := m.GetEntry(t.Context(), "k", all...); err != nil || e.Value != 1 {
 		t.Errorf("all options together: %v, %v", e.Value, err)
 	}
 }

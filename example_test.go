@@ -68,7 +68,7 @@ func ExampleNew_config() {
 	_ = store.Set("my-key", 42)
 	val, _ := store.Get("my-key")
 	fmt.Printf("%v, as %T\n", val, val)
-	// Output: 42, as int64
+	// Output: 42, as int
 }
 
 // This example shows typical options for a production service.
@@ -111,7 +111,7 @@ func ExampleCache_Set() {
 	// 4711 true
 }
 
-// The default map does not preserve Go types: Get returns integers as int64, slices as []any, and
+// The default map does not preserve Go types: Get returns an int32 as an int64, slices as []any, and
 // structs as map[string]any. To get the original types back, use OpenMap.
 func ExampleCache_Get() {
 	cache := newCache()

@@ -49,7 +49,7 @@ func ExampleCluster_Isolate() {
 
 	c.Heal()
 	imdgotest.Eventually(t, 10*time.Second, func() error {
-		if price, _ := isolated.Cache.Get("price"); price != int64(120) {
+		if price, _ := isolated.Cache.Get("price"); price != 120 {
 			return fmt.Errorf("%s has the price %v", isolated.Name, price)
 		}
 		return nil

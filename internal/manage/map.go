@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -109,7 +110,7 @@ func (m *Map) options(ttl *time.Duration) (opts kv.WriteOptions) {
 
 // Set stores a value under key.
 func (m *Map) Set(ctx context.Context, key string, value []byte, ttl *time.Duration) error {
-	k, v, err := m.parse(key, value)
+	k, v, err := m.parse(ctx, key, value)
 	if err != nil {
 		return m.kv.Wrap("setting entry", err)
 	}
@@ -119,7 +120,7 @@ func (m *Map) Set(ctx context.Context, key string, value []byte, ttl *time.Durat
 // SetIfVersion stores a value if the entry's version is old. Version 0 matches a missing entry.
 func (m *Map) SetIfVersion(ctx context.Context, key string, old uint64, value []byte,
 	ttl *time.Duration) (version uint64, stored bool, err error) {
-	k, v, err := m.parse(key, value)
+	k, v, err := m.parse(ctx, key, value)
 	if err != nil {
 		return 0, false, m.kv.Wrap("conditionally setting entry", err)
 	}
@@ -177,7 +178,7 @@ func (m *Map) parseKey(key string) (kv.Key, error) {
 	return m.typed.Key(k), nil
 }
 
-func (m *Map) parse(key string, text []byte) (k kv.Key, v kv.Value, err error) {
+func (m *Map) parse(ctx context.Context, key string, text []byte) (k kv.Key, v kv.Value, err error) {
 	k, err = m.parseKey(key)
 	if err != nil {
 		return k, v, err
@@ -186,7 +187,20 @@ func (m *Map) parse(key string, text []byte) (k kv.Key, v kv.Value, err error) {
 	if err != nil {
 		return k, v, errs.Invalidf("%w", err)
 	}
-	return k, v, nil
+	if !m.IsRaw() && value.IsInteger(v.Bytes) {
+		v.Bytes, err = m.keepInt(ctx, k, v.Bytes)
+	}
+	return k, v, err
+}
+
+// keepInt makes an integer an int if it replaces one in a map of any, because the application may assert that type.
+func (m *Map) keepInt(ctx context.Context, k kv.Key, integer []byte) ([]byte, error) {
+	opts := kv.ReadOptions{Guarantee: node.Guarantee{Linearizable: true}, Explicit: true}
+	old, _, err := m.typed.Read(forward.WaitForLeader(ctx), k.Encoded, opts)
+	if err != nil && !errors.Is(err, errs.ErrNotFound) {
+		return nil, err
+	}
+	return value.KeepInt(old, integer), nil
 }
 
 // maxScanBytes is the size at which Scan ends a page. Each entry counts with its key, its stored value and

@@ -63,7 +63,7 @@ func TestLibrariesRunAlongsideImdgo(t *testing.T) {
 	if err := cache.Set("members", members.NumMembers()+agent.NumNodes()); err != nil {
 		t.Fatal(err)
 	}
-	if n, _ := cache.Get("members"); n != int64(2) {
+	if n, _ := cache.Get("members"); n != 2 {
 		t.Errorf("the cache returned %v", n)
 	}
 }

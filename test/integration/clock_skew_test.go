@@ -134,7 +134,7 @@ func TestRestartedLeaderPreservesTTLs(t *testing.T) {
 			time.Sleep(3 * time.Second)
 			c.Start(restarted)
 			if elected = c.Leader().Name == restarted; elected {
-				wantLinearizable(t, "k", int64(1), c.Node(restarted))
+				wantLinearizable(t, "k", 1, c.Node(restarted))
 				wantTTL(t, "k", left(), c.Node(restarted))
 			}
 		})

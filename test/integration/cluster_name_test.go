@@ -116,7 +116,7 @@ func TestDataDirectoryKeepsTheClusterName(t *testing.T) {
 			c.Start(name, imdgo.WithClusterName("production"))
 		}
 		c.WaitReady()
-		wantGet(t, "k", int64(1), c.Nodes()...)
+		wantGet(t, "k", 1, c.Nodes()...)
 		c.Stop("n3")
 		for _, name := range []string{"staging", "", "default"} {
 			wrong, err := imdgo.New(imdgo.WithDataDir(filepath.Join(dir, "n3")), imdgo.WithBindAddr("n3:6701"),

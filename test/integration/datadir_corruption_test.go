@@ -181,7 +181,7 @@ func TestNewWithCorruptDataDirectory(t *testing.T) {
 				if err := c.WaitReady(t.Context()); err != nil {
 					t.Error(err)
 				}
-				if v, ok := c.Get("last"); !ok || v != int64(1) || c.Count() != 11 {
+				if v, ok := c.Get("last"); !ok || v != 1 || c.Count() != 11 {
 					t.Errorf("Get(last) = %v, %v with %d entries, want 1, true with 11", v, ok, c.Count())
 				}
 			}
@@ -427,7 +427,7 @@ func openCorrupt(ctx context.Context, dir string) (outcome string, err error) {
 	if err := c.WaitReady(ctx); err != nil {
 		return "stuck", err
 	}
-	if v, ok := c.Get("last"); !ok || v != int64(1) || c.Count() != 11 {
+	if v, ok := c.Get("last"); !ok || v != 1 || c.Count() != 11 {
 		return "wrong", fmt.Errorf("Get(last) = %v, %v with %d entries, want 1, true with 11", v,
 			ok, c.Count())
 	}
@@ -489,7 +489,7 @@ func TestNodeStopsIfItsDataDirectoryIsLost(t *testing.T) {
 					if os.Rename(dir+".old", dir) == nil { // as the error advises
 						c := newSingleNode(t, imdgo.WithDataDir(dir))
 						ok(t, c.WaitReady(t.Context()))
-						if v, _ := c.Get("a"); v != int64(1) {
+						if v, _ := c.Get("a"); v != 1 {
 							t.Errorf("after the directory was moved back, the entry is %v, want 1", v)
 						}
 						ok(t, c.Close())

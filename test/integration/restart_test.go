@@ -247,7 +247,7 @@ func TestNewVoterIsElectedByNodeUnawareOfPromotion(t *testing.T) {
 		promoteUnknownTo(t, c, leader, restarted, late)
 		c.Kill(leader)
 		c.Heal()
-		wantLinearizable(t, "k", int64(1), c.Leader())
+		wantLinearizable(t, "k", 1, c.Leader())
 	})
 }
 
@@ -269,6 +269,6 @@ func TestNodeWithStaleConfigurationKeepsItsData(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		c.Heal()
 		c.WaitReady()
-		wantLinearizable(t, "k", int64(1), c.Leader())
+		wantLinearizable(t, "k", 1, c.Leader())
 	})
 }

@@ -587,7 +587,7 @@ func TestIsolatedFollowerReceivesASnapshot(t *testing.T) {
 			ok(t, m.Set(ctx, fmt.Sprint(i), make([]byte, 10_000)))
 		}
 		c.Heal()
-		if v, _ := follower.Cache.Get("before"); v != int64(1) {
+		if v, _ := follower.Cache.Get("before"); v != 1 {
 			t.Error("the follower has lost its old entry")
 		}
 		counter := mapOn[int](t, c, follower.Name, "counter")

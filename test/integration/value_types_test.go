@@ -4,6 +4,8 @@ import (
 	"context"
 	"crypto/rsa"
 	"encoding/json"
+	"fmt"
+	"math"
 	"net"
 	"reflect"
 	"strconv"
@@ -174,6 +176,58 @@ func TestAnyFieldRejectsWhatWouldChangeAResponse(t *testing.T) {
 		}
 		ok(t, c.Set("k", want))
 	}
+}
+
+// A login keeps a user's ID in an any, and another instance asserts its type when the second factor arrives.
+func TestIntegerInAnAnyKeepsItsType(t *testing.T) {
+	t.Parallel()
+	type pending struct {
+		Data     any
+		Attempts int
+	}
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
+		here, there := openOn[pending](t, s, "n1"), openOn[pending](t, s, "n2")
+		for _, id := range []any{7, int64(7), math.MinInt, int64(1) << 40} {
+			ok(t, here.Set(ctx, "k", pending{Data: id}))
+			_, err := there.Update(ctx, "k", func(p pending, _ bool) (pending, error) {
+				p.Attempts++
+				return p, nil
+			})
+			ok(t, err)
+			e, err := here.GetEntry(ctx, "k", imdgo.Linearizable)
+			if err != nil || e.Value != (pending{id, 1}) {
+				t.Errorf("stored a %T in a field, and read a %T, %v", id, e.Value.Data, err)
+			}
+		}
+	})
+}
+
+func TestOtherWritersKeepTheTypeOfAnIntegerInAMapOfAny(t *testing.T) {
+	t.Parallel()
+	c := newSingleNode(t)
+	tool, counters := rawMap(t, c, ""), open[string, int](t, c, "")
+	read := func(key string) string {
+		v, _ := c.Get(key)
+		return fmt.Sprintf("%T %[1]v", v)
+	}
+	for name, v := range map[string]any{"int": 7, "int64": int64(7)} {
+		ok(t, c.Set("k", v))
+		e, err := tool.Read(ctx, "k", true)
+		ok(t, err)
+		wantResults(t, read("k"), name+" 7", string(e.JSON), "7", result(counters.Get("k")), "7 true")
+
+		_, _, err = tool.SetIfVersion(ctx, "k", e.Version, []byte("-300"), nil)
+		ok(t, err)
+		wantResults(t, read("k"), name+" -300")
+		ok(t, tool.Set(ctx, "k", []byte("8"), nil))
+		wantResults(t, read("k"), name+" 8")
+		_, err = counters.Increment(ctx, "k", 1)
+		ok(t, err)
+		wantResults(t, read("k"), name+" 9")
+	}
+	ok(t, tool.Set(ctx, "new", []byte("8"), nil))
+	wantResults(t, read("new"), "int64 8")
 }
 
 func TestBytesWithACodecAreNotShared(t *testing.T) {

@@ -28,7 +28,7 @@ func (d *decoder) delegate(p *Plan, v reflect.Value) error {
 			return err
 		}
 	}
-	encoded := d.b[start:d.off] // the application's code must not reach unchecked bytes
+	encoded, _ := unwrapInt(d.b[start:d.off]) // the application's code must not reach unchecked bytes
 	switch {
 	case encoded[0] == msgpcode.Nil:
 		return nil

@@ -14,7 +14,7 @@
 //	                └─ Fingerprint  derives the schema version
 //
 // The format is MessagePack with field names. A part that has a [Codec] or its own marshaler is opaque: the
-// application's code encodes it. A time with a UTC offset, and a json.Number in an any, are extensions.
+// application's code encodes it. A time with a UTC offset, and an int or a json.Number in an any, are extensions.
 //
 // # Untrusted input
 //
@@ -26,7 +26,7 @@
 // Its type is not stored, so it returns as one of these:
 //
 //   - Strings, booleans, floats, times, json.Number and nil are unchanged, apart from the name of a defined type.
-//   - Integers become int64, or uint64 above math.MaxInt64.
+//   - So is an int, if it fits the platform. Other integers become int64, or uint64 above math.MaxInt64.
 //   - Byte slices become []byte, other slices and arrays []any, and maps map[string]any.
 //   - Pointers become the value that they point to. Nil pointers, slices and maps become nil.
 //

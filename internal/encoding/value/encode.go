@@ -96,6 +96,10 @@ func (e *encoder) encode(p *Plan, v reflect.Value) error {
 	case classBool:
 		return e.msgpack.EncodeBool(v.Bool())
 	case classInt:
+		if p.isIntInAny {
+			e.encodeInt(v.Int())
+			return nil
+		}
 		return e.msgpack.EncodeInt(v.Int())
 	case classUint:
 		return e.msgpack.EncodeUint(v.Uint())

@@ -3,6 +3,8 @@ package value
 import (
 	"encoding/binary"
 	"time"
+
+	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
 // The types of the MessagePack extensions that this package writes. They are stored, so they must never change.
@@ -11,9 +13,39 @@ const (
 	extTimestamp int8 = -1  // a time in UTC, as the MessagePack specification defines it
 	extZonedTime int8 = 't' // nanoseconds (4 bytes), Unix seconds (8) and seconds east of UTC (4), all big-endian
 	extNumber    int8 = 'n' // the text of a json.Number
+	extInt       int8 = 'i' // an int in an any: the encoded integer, always after the header of an ext 8
 )
 
-const zonedTimeSize = 16
+const (
+	zonedTimeSize = 16
+	intHeaderSize = 3
+)
+
+// appendInt is appendInteger for a value that must return from an any as an int.
+func appendInt(dst []byte, n uint64, negative bool) []byte {
+	var buf [9]byte
+	integer := appendInteger(buf[:0], n, negative)
+	dst = append(dst, msgpcode.Ext8, byte(len(integer)), byte(extInt))
+	return append(dst, integer...)
+}
+
+// unwrapInt returns the integer in b if b is a result of appendInt, and otherwise b.
+func unwrapInt(b []byte) (integer []byte, isInt bool) {
+	hasHeader := len(b) > intHeaderSize && b[0] == msgpcode.Ext8 && int8(b[2]) == extInt
+	if !hasHeader || int(b[1]) != len(b)-intHeaderSize || !IsInteger(b[intHeaderSize:]) {
+		return b, false
+	}
+	return b[intHeaderSize:], true
+}
+
+// KeepInt returns the encoded integer, such that it returns from an any as an int if old does.
+func KeepInt(old, integer []byte) []byte {
+	if _, isInt := unwrapInt(old); !isInt {
+		return integer
+	}
+	n, _ := newNumber(integer)
+	return appendInt(nil, n.bits, n.negative)
+}
 
 // An extension is an encoded value of a type that MessagePack leaves to applications.
 type extension struct {

@@ -45,6 +45,8 @@ func TestDecodeKeepsNumbersThatFit(t *testing.T) {
 	fits(t, int64(math.MinInt32), int32(math.MinInt32))
 	fits(t, uint64(math.MaxInt64), int64(math.MaxInt64))
 	fits(t, 255, uint8(255))
+	fits(t, 5, ptr(5))
+	fits(t, 5, optional{5})
 	fits(t, uint64(math.MaxUint64), uint64(math.MaxUint64))
 	fits(t, 1<<24, float32(1<<24))
 	fits(t, -3, float32(-3))
@@ -76,7 +78,7 @@ func TestDecodeRejectsNumbersThatDoNotFit(t *testing.T) {
 }
 
 func TestDecodeRejectsWhatDoesNotFitAtAnyDepth(t *testing.T) {
-	rejects[[]int8](t, []int{1, 300}, "at byte 2: cannot decode 300 into type int8")
+	rejects[[]int8](t, []int{1, 300}, "at byte 5: cannot decode 300 into type int8")
 	rejects[[1]int8](t, []int{300}, "300")
 	rejects[map[string]int8](t, map[string]int{"k": 300}, "300")
 	rejects[map[int8]string](t, map[int]string{300: "v"}, "300")

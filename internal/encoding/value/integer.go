@@ -53,13 +53,14 @@ func FromBits[V any](n uint64) (v V) {
 }
 
 // Add adds delta to the encoded integer old, and appends the encoded sum to dst. A nil old counts as 0.
-// delta and sum are in two's complement.
+// delta and sum are in two's complement. If old was an int in an any, so is the sum.
 //
 // Every replica runs Add, so its result must not depend on the version of msgpack.
 func (t Integer) Add(dst, old []byte, delta uint64) (encoded []byte, sum uint64, err error) {
+	old, isInt := unwrapInt(old)
 	var n number
 	if old != nil {
-		if !isInteger(old) {
+		if !IsInteger(old) {
 			return dst, 0, ErrNotInteger
 		}
 		n, _ = newNumber(old)
@@ -74,6 +75,9 @@ func (t Integer) Add(dst, old []byte, delta uint64) (encoded []byte, sum uint64,
 	negative := high == math.MaxUint64
 	if (high != 0 && !negative) || !t.holds(sum, negative) {
 		return dst, 0, ErrOverflow
+	}
+	if isInt {
+		return appendInt(dst, sum, negative), sum, nil
 	}
 	return appendInteger(dst, sum, negative), sum, nil
 }
@@ -90,8 +94,8 @@ func (t Integer) holds(n uint64, negative bool) bool {
 	return int64(n) >= 0 && n>>(width-1) == 0
 }
 
-// isInteger reports whether b is exactly one encoded integer.
-func isInteger(b []byte) bool { return len(b) > 0 && len(b) == integerSize(b[0]) }
+// IsInteger reports whether b is exactly one MessagePack integer.
+func IsInteger(b []byte) bool { return len(b) > 0 && len(b) == integerSize(b[0]) }
 
 // appendInteger appends the shortest encoding, as [Typed.Encode] does.
 func appendInteger(dst []byte, n uint64, negative bool) []byte {

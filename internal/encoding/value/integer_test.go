@@ -80,6 +80,17 @@ func TestAddReadsEveryEncodingOfAnInteger(t *testing.T) {
 	}
 }
 
+func TestAddKeepsTheTypeOfAnIntegerInAnAny(t *testing.T) {
+	c := typedOf[any]()
+	for old, want := range map[any]any{1: 301, -400: -100, int64(1): int64(301)} {
+		stored, _ := c.Encode(old)
+		wantBytes, _ := c.Encode(want)
+		if got, _, err := (Signed | 64).Add(nil, stored, 300); err != nil || !bytes.Equal(got, wantBytes) {
+			t.Errorf("%T(%[1]v) + 300 returned %x, %v; want %x", old, got, err, wantBytes)
+		}
+	}
+}
+
 func TestTypesThatAreNotStoredAsIntegers(t *testing.T) {
 	for name, isInteger := range map[string]bool{
 		"float64":    isStoredAsInteger[float64](),

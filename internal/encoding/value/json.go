@@ -125,7 +125,7 @@ func (w *jsonWriter) value() error {
 	if err != nil {
 		return err
 	}
-	token := w.b[start:w.off]
+	token, isInt := unwrapInt(w.b[start:w.off])
 	switch code := token[0]; {
 	case t.container:
 		w.depth++
@@ -138,7 +138,7 @@ func (w *jsonWriter) value() error {
 		w.out = append(w.out, "null"...)
 	case code == msgpcode.True, code == msgpcode.False:
 		w.out = strconv.AppendBool(w.out, code == msgpcode.True)
-	case t.ext > 0:
+	case t.ext > 0 && !isInt:
 		w.extension(extensionOf(token, t))
 	default:
 		w.scalar(token)

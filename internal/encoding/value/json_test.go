@@ -115,6 +115,13 @@ func TestScalarsRoundTripThroughJSON(t *testing.T) {
 	}
 }
 
+func TestIntInAnAnyIsShownAsANumber(t *testing.T) {
+	got := toJSON[any](t, []any{0, -300, math.MaxInt32, map[int]int{1: 2}})
+	if want := `[0,-300,2147483647,{"1":2}]`; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 func TestFromJSONRejectsNonScalars(t *testing.T) {
 	for _, text := range []string{
 		`{}`, `{"a":1}`, `{"base64":"/wA=","a":1}`, `{"base64":null}`, `{"base64":5}`, `[]`, `[1]`, `null`, ` [{}]`,

@@ -66,3 +66,12 @@ func TestEqualIgnoresTheOrderOfFields(t *testing.T) {
 		t.Error("want values to be equal if, and only if, their fields are")
 	}
 }
+
+func TestIntAndInt64InAnAnyDiffer(t *testing.T) {
+	c := mustCodec[holder](t)
+	checkMerge(t, c, holder{1}, holder{int64(1)})
+	checkMerge(t, c, holder{int64(1)}, holder{1})
+	if c.Plan.Equal(encoded(t, holder{[]any{1, int64(1)}})[1:], encoded(t, holder{[]any{int64(1), 1}})[1:]) {
+		t.Error("an int equals an int64")
+	}
+}

@@ -24,10 +24,12 @@ type number struct {
 	code     byte
 	bits     uint64 // an integer's value, in two's complement
 	negative bool
+	isInt    bool // it was an int in an any
 }
 
 // newNumber returns the number in a token.
 func newNumber(token []byte) (n number, ok bool) {
+	token, n.isInt = unwrapInt(token)
 	n.code = token[0]
 	switch c := n.code; {
 	case c == msgpcode.Float, c == msgpcode.Double:

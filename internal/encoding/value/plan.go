@@ -14,10 +14,11 @@ import (
 // encodes, checks, decodes, merges, measures or fingerprints its values follows the result. A Plan is
 // immutable, and forms a graph with the plans of the type's parts.
 type Plan struct {
-	class class
-	mode  mode
-	size  int
-	typ   reflect.Type
+	class      class
+	mode       mode
+	isIntInAny bool // the values must return as an int, although their readers do not know the type
+	size       int
+	typ        reflect.Type
 
 	key, elem *Plan  // of a map; elem also of a pointer, a slice or an array
 	codec     *Codec // for classCodec
@@ -87,7 +88,7 @@ const (
 	// inAny is for the content of an any in a typed value. It rejects the types that would return in another shape:
 	// structs, types with marshaling methods, and maps without string keys.
 	inAny
-	// untyped is for a Map[K, any] and for messages. It stores what msgpack's reflection would.
+	// untyped is for a Map[K, any] and for messages. Except for an int, it stores what msgpack's reflection would.
 	untyped
 	// structural describes the memory of an opaque type: all fields count, and no method does.
 	structural
@@ -167,6 +168,8 @@ func (b *planner) plan(t reflect.Type) *Plan {
 	p.codec = b.matchCodec(t)
 	b.classify(p)
 	switch p.class {
+	case classInt:
+		p.isIntInAny = t.Kind() == reflect.Int && b.mode != typed
 	case classPointer:
 		p.elem = b.plan(t.Elem())
 	case classSlice, classArray:
@@ -337,6 +340,10 @@ func isNative(p *Plan) bool {
 	switch p.class {
 	case classRejected, classNumber, classAny, classCodec:
 		return false
+	case classInt:
+		if p.isIntInAny {
+			return false
+		}
 	case classTime:
 		return p.mode == untyped && p.typ == timeType
 	case classPointer:

@@ -109,7 +109,9 @@ func randomAny(r *rand.Rand, depth int) any {
 		return randomString(r)
 	case 2:
 		return []byte(randomString(r))
-	case 3, 4:
+	case 3:
+		return int(r.Uint64()) >> r.IntN(64)
+	case 4:
 		return int64(r.Uint64() >> r.IntN(64))
 	case 5:
 		return r.Uint64() | 1<<63

@@ -216,7 +216,7 @@ func TestEncodeRejectsMapKeysInAnAnyThatWouldChange(t *testing.T) {
 	rejectValue(t, map[any]int{shade(1): 1}, "a shade cannot be a map key in an interface value")
 	rejectValue(t, map[any]int{make(chan int): 1}, "a chan int cannot be a map key in an interface value")
 	rejectValue(t, map[any]int{uintptr(1): 1}, "a uintptr cannot be a map key in an interface value")
-	rejectValue(t, map[any]int{1: 1, int8(1): 2}, "two map keys are equal to 1 after decoding")
+	rejectValue(t, map[any]int{int64(1): 1, int8(1): 2}, "two map keys are equal to 1 after decoding")
 	rejectValue(t, map[any]int{"a": 1, label("a"): 2}, "two map keys are equal to a after decoding")
 }
 
@@ -272,7 +272,7 @@ func TestEncodeLimitsTheDepth(t *testing.T) {
 		t.Error(err)
 	}
 	rejectValue[any](t, []any{deep}, tooDeep)
-	ints := any([]int{1})
+	ints := any([]int64{1})
 	for range value.MaxDepth {
 		ints = []any{ints}
 	}

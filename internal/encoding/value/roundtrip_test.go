@@ -269,16 +269,17 @@ func TestOmitemptyOmitsOnlyZeroValues(t *testing.T) {
 }
 
 func TestOmitemptyInAnUntypedValueFollowsTheLibrary(t *testing.T) {
+	type nested struct{ ID int64 }
 	type sparse struct {
-		List   []int     `msgpack:",omitempty"`
-		Count  *int      `msgpack:",omitempty"`
+		List   []int64   `msgpack:",omitempty"`
+		Count  *int64    `msgpack:",omitempty"`
 		At     time.Time `msgpack:",omitempty"`
 		Any    any       `msgpack:",omitempty"`
-		Nested Base      `msgpack:",omitempty"`
+		Nested nested    `msgpack:",omitempty"`
 	}
 	for _, v := range []sparse{
 		{}, {Any: sparse{}}, {Any: allDropped{}}, {Any: (*time.Time)(nil)}, {Any: &time.Time{}},
-		{[]int{}, ptr(0), time.Time{}.Local(), "", Base{}}, {[]int{0}, ptr(1), when, "a", Base{1}},
+		{[]int64{}, new(int64), time.Time{}.Local(), "", nested{}}, {[]int64{0}, ptr[int64](1), when, "a", nested{1}},
 	} {
 		got, err := mustCodec[any](t).Encode(v)
 		want, wantErr := value.Marshal(v)
@@ -339,7 +340,8 @@ func TestJSONNumberInAnAnyStaysANumber(t *testing.T) {
 
 var untypedCases = []struct{ in, want any }{
 	{nil, nil}, {true, true}, {"s", "s"}, {"", ""}, {label("x"), "x"},
-	{0, int64(0)}, {int64(300), int64(300)}, {int8(-1), int64(-1)}, {int16(-300), int64(-300)},
+	{0, 0}, {-1, -1}, {300, 300}, {math.MinInt, math.MinInt}, {math.MaxInt, math.MaxInt}, {time.May, 5},
+	{int64(0), int64(0)}, {[]int64{1}, []any{int64(1)}}, {int64(300), int64(300)}, {int8(-1), int64(-1)}, {int16(-300), int64(-300)},
 	{int32(-70000), int64(-70000)},
 	{uint8(200), int64(200)}, {uint16(60000), int64(60000)}, {uint32(1 << 31), int64(1 << 31)}, {uint(5), int64(5)},
 	{int64(1<<53 + 1), int64(1<<53 + 1)}, {int64(math.MinInt64), int64(math.MinInt64)},
@@ -350,37 +352,29 @@ var untypedCases = []struct{ in, want any }{
 	{time.Second, int64(time.Second)}, {when, when},
 	{[]byte{}, []byte{}}, {[]byte{1}, []byte{1}}, {blob{2}, []byte{2}},
 	{[]byte(nil), nil}, {[]int(nil), nil}, {map[string]int(nil), nil}, {(*int)(nil), nil},
-	{[]int{}, []any{}}, {[]int{1, 300}, []any{int64(1), int64(300)}}, {[]string{"a"}, []any{"a"}},
+	{[]int{}, []any{}}, {[]int{1, 300}, []any{1, 300}}, {[]string{"a"}, []any{"a"}},
 	{[2]bool{true}, []any{true, false}},
 	{[]any{uint8(1), nil, []any{[]byte{5}}}, []any{int64(1), nil, []any{[]byte{5}}}},
-	{map[string]int{}, map[string]any{}}, {map[string]int{"a": 300}, map[string]any{"a": int64(300)}},
-	{map[label]int{"a": 1}, map[string]any{"a": int64(1)}},
-	{ptr(5), int64(5)}, {ptr(ptr("x")), "x"}, {ptr(any(1)), int64(1)},
+	{map[string]int{}, map[string]any{}}, {map[string]int{"a": 300}, map[string]any{"a": 300}},
+	{map[label][1]*int{"a": {ptr(1)}}, map[string]any{"a": []any{1}}},
+	{ptr(5), 5}, {ptr(ptr("x")), "x"}, {ptr(any(1)), 1},
 }
 
 // wholeValueCases holds the cases that apply only if the whole value is an any.
 var wholeValueCases = []struct{ in, want any }{
-	{map[int]string{300: "x"}, map[any]any{int64(300): "x"}},
+	{map[int]string{300: "x"}, map[any]any{300: "x"}}, {map[any]any{1: 2, int64(1): 3}, map[any]any{1: 2, int64(1): 3}},
 	{map[any]any{"a": 1, 2: int8(3), nil: 4, true: 5.0},
-		map[any]any{"a": int64(1), int64(2): int64(3), nil: int64(4), true: 5.0}},
-	{map[any]any{"a": 1}, map[string]any{"a": int64(1)}},
+		map[any]any{"a": 1, 2: int64(3), nil: 4, true: 5.0}},
+	{map[any]any{"a": 1}, map[string]any{"a": 1}},
 	{map[any]any{float32(1): 1, 1.0: 2, uint64(1): 3, uint64(math.MaxUint64): 4, false: 5},
-		map[any]any{
-			float32(1):             int64(1),
-			1.0:                    int64(2),
-			int64(1):               int64(3),
-			uint64(math.MaxUint64): int64(4),
-			false:                  int64(5),
-		}},
+		map[any]any{float32(1): 1, 1.0: 2, int64(1): 3, uint64(math.MaxUint64): 4, false: 5}},
 	{shade(7), []byte{7}}, {octets{1}, []byte{1, 0, 0, 0}}, {[2]byte{3, 4}, []byte{3, 4}},
 	{net.IP{1, 2, 3, 4}, []byte("1.2.3.4")}, {json.RawMessage("{}"), []byte("{}")},
 	{struct{ big.Float }{*big.NewFloat(1.5)}, []byte("1.5")},
 	{NullString{"x", true}, []byte("x")}, {date(when), []byte("2023-11-14")},
-	{Base{1}, map[string]any{"ID": int64(1)}}, {&Base{1}, map[string]any{"ID": int64(1)}}, {asArray{
-		A: 1,
-		B: 2,
-	}, []any{int64(1), int64(2)}},
-	{holder{X: []Base{{300}}}, map[string]any{"X": []any{map[string]any{"ID": int64(300)}}}},
+	{Base{1}, map[string]any{"ID": 1}}, {&inlined{Base{1}}, map[string]any{"ID": 1}},
+	{asArray{A: 1, B: 2}, []any{1, 2}}, {seller{ID: 1}, map[string]any{"ID": int64(1), "Name": "", "Rating": 0.0}},
+	{holder{X: []Base{{300}}}, map[string]any{"X": []any{map[string]any{"ID": 300}}}},
 	{netip.MustParseAddr("1.2.3.4"), []byte{1, 2, 3, 4}}, {big.NewInt(12), []byte("12")},
 	{custom{1, 300}, []any{int64(1), int64(300)}},
 }
@@ -403,13 +397,44 @@ func TestEveryAnyInATypeDecodesToBasicTypes(t *testing.T) {
 			"array":    roundTrip(t, [1]anything{c.in})[0],
 			"map":      roundTrip(t, map[string]any{"k": c.in})["k"],
 			"typed":    roundTrip(t, map[int]holder{1: {c.in}})[1].X,
-			"any keys": roundTrip(t, map[any]any{7: c.in})[int64(7)],
+			"any keys": roundTrip(t, map[any]any{7: c.in})[7],
 			"deep":     roundTrip(t, map[label][]map[bool]any{"k": {{true: c.in}}})["k"][0][true],
 		}
 		for where, got := range wrapped {
 			if !same(got, c.want) {
 				t.Errorf("%s: %T %#v round-tripped to %T %#v, want %#v", where, c.in, c.in, got, got, c.want)
 			}
+		}
+	}
+}
+
+func TestIntThatDoesNotFitThePlatformIsAnInt64(t *testing.T) {
+	for stored, n := range map[string]int64{
+		"\xc7\x05i\xce\x7f\xff\xff\xff": math.MaxInt32, "\xc7\x05i\xce\x80\x00\x00\x00": math.MaxInt32 + 1,
+		"\xc7\x05i\xd2\x80\x00\x00\x00":                 math.MinInt32,
+		"\xc7\x09i\xd3\xff\xff\xff\x00\x00\x00\x00\x00": -1 << 40,
+	} {
+		var want any = n
+		if n >= math.MinInt && n <= math.MaxInt {
+			want = int(n)
+		}
+		if got, err := mustCodec[any](t).Decode([]byte(stored)); err != nil || got != want {
+			t.Errorf("%x decoded as %T %[2]v, %v; want %T %[4]v", stored, got, err, want)
+		}
+	}
+}
+
+func TestMalformedIntIsRejected(t *testing.T) {
+	for _, b := range []string{
+		"\xc7", "\xc7\x00i", "\xc7\x01i", "\xc7\x01i\xc0", "\xc7\x01i\xcd", "\xc7\x02i\x01\x01", "\xc7\x01j\x01",
+		"\xc7\x04i\xc7\x01i\x01", "\xc7\x05i\xca\x00\x00\x00\x00",
+	} {
+		_, anyErr := mustCodec[any](t).Decode([]byte(b))
+		_, intErr := mustCodec[int](t).Decode([]byte(b))
+		_, floatErr := mustCodec[float64](t).Decode([]byte(b))
+		_, _, addErr := (value.Signed | 64).Add(nil, []byte(b), 1)
+		if errs := []error{anyErr, intErr, floatErr, addErr}; slices.Contains(errs, nil) {
+			t.Errorf("%x: got the errors %v, want four", b, errs)
 		}
 	}
 }
@@ -435,7 +460,7 @@ func TestNaNMapKeysRoundTrip(t *testing.T) {
 		"any": roundTrip[any](t, in).(map[any]any)} {
 		ones := 0
 		for _, v := range got {
-			if v == int64(1) {
+			if v == 1 {
 				ones++
 			}
 		}

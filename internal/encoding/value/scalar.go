@@ -86,11 +86,14 @@ func toString(content []byte, share bool) string {
 
 func (p *Plan) decodeInteger(b []byte, to pointer) (size int) {
 	size = integerSize(b[0])
+	if b[0] == msgpcode.Ext8 && len(b) > 1 {
+		size = intHeaderSize + int(b[1])
+	}
 	if size == 0 || size > len(b) {
 		return 0
 	}
-	n, _ := newNumber(b[:size])
-	if !n.fitsInteger(p) {
+	n, ok := newNumber(b[:size])
+	if !ok || !n.fitsInteger(p) {
 		return 0
 	}
 	to.setUint(p.size, n.bits)

@@ -33,7 +33,8 @@ func (e *encoder) encodeAny(content any, m mode) error {
 		case string:
 			return e.msgpack.EncodeString(content)
 		case int:
-			return e.msgpack.EncodeInt(int64(content))
+			e.encodeInt(int64(content))
+			return nil
 		case float64:
 			return e.msgpack.EncodeFloat64(content)
 		}
@@ -53,6 +54,11 @@ func (e *encoder) encodeAny(content any, m mode) error {
 		content = v.Interface() // a pointer to an any adds no container, so this loop must end a cycle
 	}
 	return errTooDeep
+}
+
+// encodeInt encodes an int in an any.
+func (e *encoder) encodeInt(n int64) {
+	e.buf.Write(appendInt(e.buf.AvailableBuffer(), uint64(n), n < 0))
 }
 
 // addressable returns v, or a copy of it if the encoder may need its address.
@@ -112,7 +118,7 @@ func (e *contentError) Error() string {
 
 func (*contentError) Unwrap() error { return ErrUnsupported }
 
-// checkAnyKeys rejects keys that cannot be decoded without their type, and keys that become equal, such as int(1)
+// checkAnyKeys rejects keys that cannot be decoded without their type, and keys that become equal, such as int64(1)
 // and int8(1).
 func checkAnyKeys(keys []reflect.Value, m mode) error {
 	encoded := make(map[string]bool, len(keys))
@@ -154,6 +160,8 @@ func (d *decoder) decodeAny(p *Plan) (any, error) {
 		return math.Float32frombits(binary.BigEndian.Uint32(b[1:])), nil
 	case code == msgpcode.Double:
 		return math.Float64frombits(binary.BigEndian.Uint64(b[1:])), nil
+	case n.isInt && n.isInt64() && int64(int(n.bits)) == int64(n.bits):
+		return int(n.bits), nil
 	case isNumber && n.isInt64():
 		return int64(n.bits), nil
 	case isNumber:

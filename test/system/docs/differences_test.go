@@ -102,8 +102,8 @@ func TestValuesAndLimitsOfImdgo(t *testing.T) {
 		first, found := users.Get("ada")
 		second, _ := users.Get("ada")
 		verify(t, "TTL(0) never expires, and callers share a value", found && first == second)
-		verify(t, "the cache stores a copy, ignores json tags, and loses the types behind any",
-			reflect.DeepEqual(first, &user{"secret", int64(36), map[string]any{"City": "London"}}))
+		verify(t, "the cache stores a copy, ignores json tags, and keeps only basic types behind any",
+			reflect.DeepEqual(first, &user{"secret", 36, map[string]any{"City": "London"}}))
 
 		_, err := imdgo.OpenMap[string, struct{ Err error }](node.Cache, "errors")
 		verify(t, "OpenMap rejects a field of type error", errors.Is(err, imdgo.ErrInvalid))
