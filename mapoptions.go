@@ -153,8 +153,9 @@ func (o tagsFunc) applyMap(s *kv.MapOptions) error {
 // an oauth2.Token. It returns empty slices and maps with omitempty as nil, replaces invalid UTF-8, and in an any,
 // turns numbers into float64 and structs into maps.
 //
-// The derived [SchemaVersion] records where a codec applies, and follows the exported fields of that part. It
-// cannot tell two codecs apart, so set a new version when you change the encoding.
+// The derived [SchemaVersion] records where a codec applies, and follows the fields of that part that are exported
+// or have a tag, as in both of protobuf's APIs. It cannot tell two codecs apart, and does not look into an
+// interface, such as a oneof. Set a new version when you change either.
 func Codec[T any](marshal func(T) ([]byte, error), unmarshal func([]byte, T) error) MapOption {
 	if marshal == nil || unmarshal == nil {
 		return codec{}

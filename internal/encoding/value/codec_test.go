@@ -216,6 +216,36 @@ func TestFingerprintFollowsTheExportedFieldsOfAPartWithACodec(t *testing.T) {
 	}
 }
 
+// The fields of a message in protobuf's opaque API are unexported, and have tags.
+func TestFingerprintFollowsUnexportedFieldsWithATag(t *testing.T) {
+	type field[T any] struct {
+		hidden T `protobuf:"1"`
+	}
+	type renumbered struct {
+		hidden int `protobuf:"2"`
+	}
+	type added struct {
+		hidden    int  `protobuf:"1"`
+		suspended bool `protobuf:"2"`
+	}
+	type sameFields field[int]
+	_ = []any{field[int]{}.hidden, renumbered{}.hidden, added{}.hidden, added{}.suspended}
+	if mustPlan[field[int]](t, jsonCodec).Fingerprint() != mustPlan[sameFields](t, jsonCodec).Fingerprint() {
+		t.Error("the name of the type changes the fingerprint")
+	}
+	seen := make(map[uint32]bool)
+	for _, p := range []*value.Plan{
+		mustPlan[field[int]](t, jsonCodec), mustPlan[field[string]](t, jsonCodec), mustPlan[renumbered](t, jsonCodec),
+		mustPlan[added](t, jsonCodec), mustPlan[field[*[]*field[int]]](t, jsonCodec),
+		mustPlan[field[*[]*added]](t, jsonCodec),
+	} {
+		seen[p.Fingerprint()] = true
+	}
+	if len(seen) != 6 {
+		t.Errorf("6 shapes have %d fingerprints", len(seen))
+	}
+}
+
 func TestMergeLeavesAPartWithACodecWhole(t *testing.T) {
 	type row struct {
 		Note  *Note

@@ -52,7 +52,7 @@ func (f fingerprints) describe(p *Plan, depth int) string {
 		return fmt.Sprintf("map %x %x", f.of(p.key, depth), f.of(p.elem, depth))
 	case classStruct:
 		if p.mode == structural {
-			return f.describeExported(p, depth)
+			return f.describeCoded(p, depth)
 		}
 		return f.describeStruct(p, depth)
 	case classAny:
@@ -75,12 +75,13 @@ func (f fingerprints) describeStruct(p *Plan, depth int) string {
 	return "struct " + strings.Join(fields, ",")
 }
 
-// describeExported describes a struct in a part that has a codec. Tags count, because they may hold the names or
-// numbers under which the codec stores the fields. A struct without exported fields has only its name.
-func (f fingerprints) describeExported(p *Plan, depth int) string {
+// describeCoded describes a struct in a part that has a codec. Tags count, because they may hold the names or
+// numbers under which the codec stores the fields. An unexported field counts only if it has a tag, as in protobuf's
+// opaque API. A struct without fields that count has only its name.
+func (f fingerprints) describeCoded(p *Plan, depth int) string {
 	var fields []string
 	for i, m := range p.members {
-		if sf := p.typ.Field(i); sf.IsExported() || sf.Anonymous {
+		if sf := p.typ.Field(i); sf.IsExported() || sf.Anonymous || sf.Tag != "" {
 			fields = append(fields, fmt.Sprintf("%x %x %x", sf.Name, sf.Tag, f.of(m.plan, depth)))
 		}
 	}

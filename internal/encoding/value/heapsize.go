@@ -13,7 +13,7 @@ import (
 // map was not made with more room than it needs.
 //
 // Since the value is about to be shared, HeapSize also clips the spare capacity of its slices, so that
-// one caller's append cannot reach another. Only unexported fields keep theirs.
+// one caller's append cannot reach another. That includes unexported fields, which a getter may return.
 //
 // An opaque part may point to memory that it shares with the rest of the program, such
 // as a *time.Location or a registry. That memory costs nothing, and reading it would be a data race.
@@ -65,7 +65,9 @@ func memoryTraitsOf(t reflect.Type) (traits memoryTraits) {
 	if t.Size() == 0 { // a marker, such as noCopy, holds no state
 		return memoryTraits{flat: true}
 	}
-	traits.hasSyncState = traits.hasSyncState || t.PkgPath() == "sync" || t.PkgPath() == "sync/atomic"
+	isSync := t.PkgPath() == "sync" || t.PkgPath() == "sync/atomic"
+	isLazy := t.Name() == "XXX_lazyUnmarshalInfo" // protobuf's getters decode more fields, atomically
+	traits.hasSyncState = traits.hasSyncState || isSync || isLazy
 	return traits
 }
 
@@ -149,6 +151,9 @@ func (w *heapWalk) scan(v reflect.Value, p *Plan, custom bool) {
 	}
 	w.depth++
 	defer func() { w.depth-- }()
+	if v.CanAddr() && !v.CanSet() { // an unexported field
+		v = pointerOf(v.Addr()).variable(v.Type())
+	}
 	switch kind := v.Kind(); {
 	case p.isOpaque():
 		w.scan(v, planOf(p.typ, structural).Plan, true)
@@ -231,7 +236,8 @@ func (w *heapWalk) scanReference(r reference, custom bool) {
 // scanCopy is scan for a value that cannot be modified in place. If it must clip a slice, it returns
 // the value's replacement.
 func (w *heapWalk) scanCopy(v reflect.Value, p *Plan, custom bool) (clipped reflect.Value, ok bool) {
-	if p.memory.hasSlice && v.CanInterface() {
+	mayHaveUnexported := custom && (v.Kind() == reflect.Struct || v.Kind() == reflect.Array)
+	if (p.memory.hasSlice || mayHaveUnexported) && v.CanInterface() {
 		variable := reflect.New(v.Type()).Elem()
 		variable.Set(v)
 		v = variable

@@ -268,12 +268,13 @@ func TestHeapSizeGivesUp(t *testing.T) {
 
 // A decoder resolves a name to an object of the program, which other goroutines read.
 func TestHeapSizeDoesNotModifyWhatADecoderShares(t *testing.T) {
-	type currency struct{ Names []string }
-	euro := &currency{make([]string, 1, 1000)}
+	type currency struct{ Names, symbols []string }
+	euro := &currency{make([]string, 1, 1000), make([]string, 1, 1000)}
 	build = func() any { return euro }
 	s := sampleOf(t, built{})
-	if size, ok := s.heapSize(s.decode()); !ok || size > 100 || cap(euro.Names) != 1000 {
-		t.Errorf("HeapSize = %d, %v, and the shared slice has the capacity %d", size, ok, cap(euro.Names))
+	if size, ok := s.heapSize(s.decode()); !ok || size > 100 || cap(euro.Names)+cap(euro.symbols) != 2000 {
+		t.Errorf("HeapSize = %d, %v, and the shared slices have the capacities %d and %d", size, ok,
+			cap(euro.Names), cap(euro.symbols))
 	}
 }
 
@@ -382,6 +383,32 @@ func TestHeapSizeClipsSlicesAtAnyDepth(t *testing.T) {
 				t.Errorf("spare capacity of %d elements remains in %v, want 0", n, decoded)
 			}
 		})
+	}
+}
+
+func TestHeapSizeClipsUnexportedSlices(t *testing.T) {
+	type field[T any] struct{ hidden T }
+	spare := func() []int { return make([]int, 1, 100) }
+	lists := func() map[int][]int { return map[int][]int{1: spare()} }
+	for name, value := range map[string]func() any{
+		"slice":            func() any { return spare() },
+		"nested":           func() any { return &field[[][]int]{append(make([][]int, 0, 9), spare())} },
+		"pointer":          func() any { s := spare(); return field[*[]int]{&s} },
+		"array":            func() any { return [1]field[[]int]{{spare()}} },
+		"any":              func() any { return &field[any]{field[any]{spare()}} },
+		"map":              func() any { return &field[map[int][]int]{lists()} },
+		"map in a copy":    func() any { return field[map[int][]int]{lists()} },
+		"map in an array":  func() any { return [1]field[map[int][]int]{{lists()}} },
+		"map in a map":     func() any { return map[int]field[map[int][]int]{1: {lists()}} },
+		"pointer in a map": func() any { return map[int]*field[[]int]{1: {spare()}} },
+	} {
+		build = value
+		s := sampleOf(t, built{})
+		decoded := s.decode()
+		_, ok := s.heapSize(decoded)
+		if n := spareCapacity(reflect.ValueOf(decoded)); !ok || n != 0 || !reflect.DeepEqual(decoded, s.decode()) {
+			t.Errorf("%s: HeapSize returned ok = %v, and left %v with the spare capacity %d", name, ok, decoded, n)
+		}
 	}
 }
 
