@@ -72,8 +72,9 @@ func TestGoldenForms(t *testing.T) {
 	zoned := time.Unix(1e9, 1).In(time.FixedZone("", -90*60))
 	want := everyForm{
 		Base: Base{1}, Renamed: 300, Float32: 0.5, UUID: [4]byte{2}, Array: [2]int{3, -3},
-		ByInt: map[int32]string{4: "a"}, Tuple: asArray{A: 5, B: 6}, Pointer: &Base{7}, Empty: []int{},
-		UTC: zoned.UTC(), Zoned: zoned, Anys: []any{int64(8), json.Number("9.0"), zoned, []byte{10}},
+		ByInt: map[int32]string{4: "a", -4: "b", 400: "c"},
+		Tuple: asArray{A: 5, B: 6}, Pointer: &Base{7}, Empty: []int{}, UTC: zoned.UTC(), Zoned: zoned,
+		Anys:    []any{int64(8), 8, -300, json.Number("9.0"), zoned, []byte{10}},
 		Encoder: custom{11, 12}, Marshaler: "\x0d", Binary: netip.MustParseAddr("192.0.2.14"), Text: 15,
 		ByFields: NullString{Valid: true}, Coded: *note("b"),
 	}
@@ -89,13 +90,14 @@ func TestGoldenForms(t *testing.T) {
 	golden.Bytes(t, "forms-fingerprint", fmt.Appendln(nil, codec.Plan.Fingerprint(), structuralFingerprint(t)))
 }
 
-// structuralFingerprint returns the fingerprint of a struct with exported fields that a codec stores as a whole.
+// structuralFingerprint returns the fingerprint of a struct that a codec stores as a whole.
 func structuralFingerprint(t *testing.T) uint32 {
 	type resource struct {
 		Base
 		Name   string `json:"name"`
 		Done   chan int
 		hidden int //nolint:unused // it must not count
+		tagged int `protobuf:"1"` //nolint:unused // it must count
 	}
 	return mustPlan[resource](t, jsonCodec).Fingerprint()
 }
