@@ -221,7 +221,7 @@ var loadSpecs = []spec{
 			}
 		}
 	}},
-	// In a map of any, a number becomes an int64.
+	// In a map of any, a uint8 becomes an int64.
 	{"the first caller gets the type that later ones get", func(t *testing.T, s *fixture) {
 		m := openOn[any](t, s, "n1")
 		for name, v := range map[string]any{"int": 7, "uint8": uint8(7), "slice": []int{7},

@@ -279,7 +279,8 @@ func TestOmitemptyInAnUntypedValueFollowsTheLibrary(t *testing.T) {
 	}
 	for _, v := range []sparse{
 		{}, {Any: sparse{}}, {Any: allDropped{}}, {Any: (*time.Time)(nil)}, {Any: &time.Time{}},
-		{[]int64{}, new(int64), time.Time{}.Local(), "", nested{}}, {[]int64{0}, ptr[int64](1), when, "a", nested{1}},
+		{[]int64{}, new(int64), time.Time{}.Local(), "", nested{}},
+		{[]int64{0}, ptr[int64](1), when, "a", nested{1}},
 	} {
 		got, err := mustCodec[any](t).Encode(v)
 		want, wantErr := value.Marshal(v)
@@ -341,8 +342,8 @@ func TestJSONNumberInAnAnyStaysANumber(t *testing.T) {
 var untypedCases = []struct{ in, want any }{
 	{nil, nil}, {true, true}, {"s", "s"}, {"", ""}, {label("x"), "x"},
 	{0, 0}, {-1, -1}, {300, 300}, {math.MinInt, math.MinInt}, {math.MaxInt, math.MaxInt}, {time.May, 5},
-	{int64(0), int64(0)}, {[]int64{1}, []any{int64(1)}}, {int64(300), int64(300)}, {int8(-1), int64(-1)}, {int16(-300), int64(-300)},
-	{int32(-70000), int64(-70000)},
+	{int64(0), int64(0)}, {[]int64{1}, []any{int64(1)}}, {int64(300), int64(300)}, {int8(-1), int64(-1)},
+	{int16(-300), int64(-300)}, {int32(-70000), int64(-70000)},
 	{uint8(200), int64(200)}, {uint16(60000), int64(60000)}, {uint32(1 << 31), int64(1 << 31)}, {uint(5), int64(5)},
 	{int64(1<<53 + 1), int64(1<<53 + 1)}, {int64(math.MinInt64), int64(math.MinInt64)},
 	{uint64(math.MaxInt64), int64(math.MaxInt64)}, {uint64(math.MaxInt64) + 1, uint64(math.MaxInt64) + 1},
