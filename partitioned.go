@@ -16,8 +16,7 @@ import (
 // concurrent use.
 //
 // Options, errors, and the types of keys and values are as for Map. The two kinds of maps cannot share a
-// name: calls return [ErrMapMismatch], except for GetOrLoad, which returns the loaded value without storing
-// it.
+// name: the kind counts as part of the key type; see [Key].
 //
 // A node always reads its own writes, and its reads are monotonic. Other nodes may miss a write for a few
 // milliseconds, or longer during a fault; see [PartitionedMap.Get]. If all replicas of a partition are lost

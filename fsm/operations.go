@@ -37,6 +37,9 @@ var mapMismatch = command.Result{Code: command.MapMismatch}
 func (x *executor) applyOp(op *command.Op) command.Result {
 	switch op.Kind {
 	case command.Drop:
+		if op.Type != 0 {
+			return x.dropIfUnused(idOf(op))
+		}
 		return x.drop(string(op.Map))
 	case command.Trial:
 		return x.state.nextVersion()
@@ -423,6 +426,18 @@ func (x *executor) drop(name string) command.Result {
 	x.tables.dropMap(name)
 	x.registry.dropMap(name) // last, because it must see that the map no longer exists
 	return command.Result{Code: command.Applied}
+}
+
+// dropIfUnused drops a map that has no entries, and that no process has open.
+func (x *executor) dropIfUnused(id MapID) command.Result {
+	s := x.registry.stateOf(id)
+	switch {
+	case s == nil:
+		return command.Result{Code: command.Applied}
+	case s.entries.Len() > 0 || len(x.state.registrations[id].Registrants) > 0:
+		return command.Result{Code: command.ConditionFailed}
+	}
+	return x.drop(id.Name)
 }
 
 func declare(s *mapState, op *command.Op) command.Result {

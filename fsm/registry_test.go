@@ -105,3 +105,38 @@ func TestRegistrantsAreBounded(t *testing.T) {
 		t.Errorf("%d registrants, want %d", n, maxRegistrants)
 	}
 }
+
+func TestDropIfUnused(t *testing.T) {
+	a := process("a", 1)
+	create, write := clearMap(), set("k", "v", command.TTL{})
+	otherType := command.Target{Name: sessions.Name, Type: sessions.Type + 1}
+	openOther := command.AppendRegister(nil, timeout, otherType, &command.Declaration{Process: a})
+	for name, test := range map[string]struct {
+		ops    []op
+		code   command.Code
+		exists bool
+	}{
+		"missing":                {nil, command.Applied, false},
+		"empty":                  {[]op{create}, command.Applied, false},
+		"with an entry":          {[]op{write}, command.ConditionFailed, true},
+		"open":                   {[]op{create, registerLimit(a, 0)}, command.ConditionFailed, true},
+		"no longer open":         {[]op{create, registerLimit(a, 10), retireAll(a)}, command.Applied, false},
+		"open with another type": {[]op{create, openOther}, command.Applied, false},
+		"replaced":               {[]op{command.AppendClear(nil, timeout, otherType)}, command.Applied, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newReplica(t)
+			for _, op := range test.ops {
+				r.do(1, op)
+			}
+			drop := command.AppendDropIfUnused(nil, timeout, sessions.Name, sessions.Type)
+			expect(t, "Drop", r.do(1, drop), test.code, 0)
+			if exists := len(r.Maps()) > 0; exists != test.exists {
+				t.Errorf("the map exists: %v, want %v", exists, test.exists)
+			}
+			if restoredHash(t, snapshotOf(t, r.Machine)) != r.hash() {
+				t.Error("the snapshot differs from the state")
+			}
+		})
+	}
+}

@@ -17,7 +17,7 @@ import (
 func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 	const op = "invalidating entries"
 	defer errs.Catch(m.Store.Fail, &err)
-	if err := cmp.Or(m.Store.Err(), m.checkRemoval(keys)); err != nil {
+	if err := cmp.Or(m.Store.Err(), m.checkRemoval(keys), m.confirmMismatch()); err != nil {
 		return m.Wrap(op, err)
 	}
 	routed := make([]invalidation.Key, len(keys))
@@ -29,15 +29,14 @@ func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 		return m.Wrap(op, err)
 	}
 	m.forget(keys...)
-	_, err = m.Store.awaitInvalidation(ctx, ticket, m.IsReplicated() && len(keys) > 0)
-	return m.Wrap(op, err)
+	return m.Wrap(op, m.awaitRemoval(ctx, ticket, m.IsReplicated() && len(keys) > 0))
 }
 
 // InvalidateAll is like [Map.Invalidate], for all keys.
 func (m *Map) InvalidateAll(ctx context.Context) (err error) {
 	const op = "invalidating all entries"
 	defer errs.Catch(m.Store.Fail, &err)
-	if err := cmp.Or(m.Store.Err(), m.checkRemoval(nil)); err != nil {
+	if err := cmp.Or(m.Store.Err(), m.confirmMismatch()); err != nil {
 		return m.Wrap(op, err)
 	}
 	ticket, err := m.Store.invalidations.AddAll(m.identity())
@@ -45,8 +44,32 @@ func (m *Map) InvalidateAll(ctx context.Context) (err error) {
 		return m.Wrap(op, err)
 	}
 	m.Store.ForgetAll(m.Name)
-	_, err = m.Store.awaitInvalidation(ctx, ticket, m.IsReplicated())
-	return m.Wrap(op, err)
+	return m.Wrap(op, m.awaitRemoval(ctx, ticket, m.IsReplicated()))
+}
+
+// confirmMismatch returns ErrMapMismatch if the map is certain to exist with another type. The local replica alone
+// cannot tell: the map may have just taken this handle's type, and other nodes may be caching values already. So
+// without a response from the leader, the removal must be queued.
+func (m *Map) confirmMismatch() error {
+	if m.checkType() == nil || m.Store.node.Outage() != 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(m.Store.closing, invalidation.MaxWait)
+	defer cancel()
+	isCurrent := m.Store.node.Reads.Barrier(ctx) == nil
+	if !isCurrent {
+		return nil
+	}
+	return m.checkType()
+}
+
+// awaitRemoval is [Store.awaitInvalidation] for a removal from m. It also reports a mismatch that is unconfirmed.
+func (m *Map) awaitRemoval(ctx context.Context, t *invalidation.Ticket, everywhere bool) error {
+	applied, err := m.Store.awaitInvalidation(ctx, t, everywhere)
+	if applied || err != nil {
+		return err
+	}
+	return m.checkType()
 }
 
 // InvalidateTags is like [Map.Invalidate], for the entries of all maps that carry any of the tags. It reports whether
@@ -90,9 +113,9 @@ func (m *Map) identity() invalidation.Map {
 	return invalidation.Map{Name: m.Name, Type: m.router.metadataShard().Target.Type, Set: &m.Shared.pending}
 }
 
-// checkRemoval performs the checks of Delete that need no leader.
+// checkRemoval checks keys against the limits of Delete.
 func (m *Map) checkRemoval(keys []Key) error {
-	if err := cmp.Or(CheckCount(len(keys)), m.router.metadataShard().checkType()); err != nil {
+	if err := CheckCount(len(keys)); err != nil {
 		return err
 	}
 	shards := m.router.current()

@@ -268,6 +268,9 @@ func (m *Map) Lifetime(ttl command.TTL) time.Duration {
 // Wrap prefixes err with the operation and the map's name. It returns nil if err is nil.
 func (m *Map) Wrap(op string, err error) error { return errs.Wrap(op, m.Name, err) }
 
+// checkType returns ErrMapMismatch if this node knows the map with another type.
+func (m *Map) checkType() error { return m.router.metadataShard().checkType() }
+
 // mismatchError returns the error for a map that exists with another type.
 func mismatchError(known, want command.MapType) error {
 	switch {

@@ -21,7 +21,7 @@ type Partitioned struct{ Map }
 
 var errWaitForAll = errs.Invalidf("WaitForAll is for replicated maps: use OpenMap, or Linearizable instead")
 
-// OpenPartitioned opens a partitioned map. It does not wait for other nodes.
+// OpenPartitioned opens a partitioned map. It waits for other nodes only in [Store.freeName].
 func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Partitioned, error) {
 	const op = "opening"
 	if opts.WaitForAll {
@@ -35,7 +35,7 @@ func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Pa
 		return nil, m.Wrap(op, errs.Invalidf("name must not be empty: the empty name is reserved for the default map"))
 	}
 	r := newPartitionRouter(s, m.Target, schema.hasPartitionKey, opts.Declare)
-	if err := r.metadata.checkType(); err != nil {
+	if err := s.freeName(r.metadata.Table, r.metadata.Target.Type); err != nil {
 		return nil, m.Wrap(op, err)
 	}
 	if err := registry.CheckLimits(opts.Declare, max(r.count(), partition.MinCount)); err != nil {

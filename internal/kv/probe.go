@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -15,11 +16,12 @@ import (
 
 // This file implements the lookups of GetOrLoad, which treat an unresponsive cluster as a miss.
 
-// Route returns the map's shards; see [Key.ShardIndex]. If they cannot be opened by the deadline, it returns a
-// single placeholder whose Err is set. Route fails only if the map's options are invalid.
+// Route returns the map's shards; see [Key.ShardIndex]. If they cannot be opened by the deadline, or the map exists
+// with another type, it returns a single placeholder whose Err is set. Route fails only if the map's options are
+// invalid.
 func (m *Map) Route(ctx context.Context, deadline time.Time) ([]*Shard, error) {
 	shards := m.router.current()
-	err := m.Store.Err()
+	err := cmp.Or(m.checkType(), m.Store.Err())
 	if shards == nil && err == nil {
 		err = errs.ErrNoLeader
 		if m.Store.metadataPeriod().Outage == 0 {

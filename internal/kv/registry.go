@@ -2,10 +2,12 @@ package kv
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
@@ -13,14 +15,43 @@ import (
 
 // This file connects package registry to the node.
 
+// MismatchedMaps implements [registry.Client.Mismatched].
+func (s *Store) MismatchedMaps() []string { return s.registry.Mismatched() }
+
+// freeName returns ErrMapMismatch if a map exists with another type than want, unless it is unused. It then drops it.
+func (s *Store) freeName(table *fsm.Table, want command.MapType) (err error) {
+	defer errs.Catch(s.Fail, &err)
+	known, exists := table.Kind()
+	if !exists || known == want {
+		return nil
+	}
+	ctx, cancel := s.WithTimeout(s.closing)
+	defer cancel()
+	if err := s.registry.DropUnused(ctx, fsm.MapID{Name: table.Name(), Type: known}); err != nil {
+		return fmt.Errorf("%w: dropping the unused map: %w", mismatchError(known, want), errs.NotSent(err))
+	}
+	return checkType(table, want)
+}
+
 // registryReplicas are the [registry.Replicas] of a node.
 type registryReplicas struct{ node *node.Node }
 
 func (r *registryReplicas) Readable() error { return r.node.Readiness.Readable() }
 
-func (r *registryReplicas) HasMap(id fsm.MapID) bool {
-	t := r.node.Find(id.Name)
-	return t != nil && t.Is(id.Type)
+func (r *registryReplicas) TypeOf(name string) (command.MapType, bool) {
+	if t := r.node.Find(name); t != nil {
+		return t.Kind()
+	}
+	return 0, false
+}
+
+func (r *registryReplicas) HasEntries(name string) bool {
+	for _, g := range r.node.Monitor.Groups() {
+		if t := g.State.Find(name); t != nil && t.Len() > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 func (r *registryReplicas) CheckedIn() (processes []command.Process) {

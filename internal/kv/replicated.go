@@ -15,13 +15,16 @@ import (
 // Replicated is a map whose entries are held by every node.
 type Replicated struct{ Map }
 
-// OpenReplicated opens a replicated map. It does not wait for other nodes.
+// OpenReplicated opens a replicated map. It waits for other nodes only in [Store.freeName].
 func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Replicated, error) {
 	m, err := newMap(s, name, schema, opts)
 	if err != nil {
 		return nil, errs.Wrap("opening", name, err)
 	}
 	table := s.node.Table(name)
+	if err := s.freeName(table, m.Target.Type); err != nil {
+		return nil, m.Wrap("opening", err)
+	}
 	known, ok := table.Open(m.Target.Type)
 	if !ok {
 		return nil, m.Wrap("opening", mismatchError(known, m.Target.Type))

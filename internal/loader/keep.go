@@ -55,7 +55,7 @@ func (f *fetch) keep(fl *flight) bool {
 	age := g.node.Since(fl.stamp.Start)
 	second := int64((g.uptime() - age) / time.Second)
 	v := f.newLocalValue(fl, f.trustFor(fl.Key, second))
-	if v.Trust == 0 {
+	if v.Trust == 0 || fl.Shard.IsMismatched() {
 		return false
 	}
 	old, oldValue := f.replacedEntry(fl)

@@ -63,7 +63,7 @@ func validate(ctx context.Context, timeout time.Duration, s *kv.Shard, keys []st
 		if isValid[i] && v.Period == period {
 			v.Advance(keysAt, tagsAt)
 		}
-		isValid[i] = v.Period == period && (isValid[i] || seesNoChanges)
+		isValid[i] = v.Period == period && (isValid[i] || seesNoChanges) && !s.IsMismatched()
 	}
 	return isValid
 }

@@ -36,6 +36,8 @@ type Store interface {
 	Gaps() uint64
 	// EncodingOf returns the encoding of a map's values, given the one in its [fsm.MapInfo].
 	EncodingOf(name string, latest uint8) value.Encoding
+	// MismatchedMaps returns the sorted names of the maps that this process has opened with another type than theirs.
+	MismatchedMaps() []string
 	// Readable returns nil if the node can serve local reads.
 	Readable() error
 	// IsClosed reports whether the cache is closed.

@@ -173,6 +173,11 @@ func AppendDrop(dst []byte, timeout uint64, name string) []byte {
 	return appendHeader(dst, Drop, timeout, Target{Name: name})
 }
 
+// AppendDropIfUnused appends a Drop that names the map's type.
+func AppendDropIfUnused(dst []byte, timeout uint64, name string, t MapType) []byte {
+	return appendHeader(dst, Drop, timeout, Target{Name: name, Type: t})
+}
+
 // AppendBarrier appends a Barrier.
 func AppendBarrier(dst []byte, timeout uint64) []byte {
 	dst = append(dst, byte(Barrier))

@@ -7,10 +7,12 @@
 //   - The reconciler, which [Client.Run] runs, registers the declarations in the background, retires the processes
 //     that have exited, and copies the options to the partitions.
 //   - A [Preparer] does the same ahead of a write, which must not overtake its map's options.
+//   - [Client.DropUnused] frees a name for a release that has changed the map's type.
 package registry
 
 import (
 	"context"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -40,8 +42,10 @@ type Node interface {
 type Replicas interface {
 	// Readable returns nil if the node holds its cluster's state.
 	Readable() error
-	// HasMap reports whether a map exists in the metadata group.
-	HasMap(fsm.MapID) bool
+	// TypeOf returns the type of a map in the metadata group. It reports false if the map does not exist.
+	TypeOf(name string) (command.MapType, bool)
+	// HasEntries reports whether any replica holds an entry of the map.
+	HasEntries(name string) bool
 	// CheckedIn returns the processes that are checked in; see [fsm.Coverage].
 	CheckedIn() []command.Process
 	// Partitions returns all partitions, or nil if the node knows of none.
@@ -107,4 +111,22 @@ func (c *Client) Open(id fsm.MapID, options []command.Option, schemas ...uint32)
 		m.declare(options, schemas...)
 	}
 	return m
+}
+
+// Mismatched returns the sorted names of the existing maps that this process has opened only with another type.
+func (c *Client) Mismatched() (names []string) {
+	for _, id := range c.maps.mismatched(c.metadata.replicas) {
+		names = append(names, id.Name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// DropUnused drops a map if it is empty, and no member has it open. Otherwise it returns nil too. It waits for other
+// nodes only if this node's replicas show the map as unused.
+func (c *Client) DropUnused(ctx context.Context, id fsm.MapID) error {
+	if c.maps.has(id) { // perhaps it is not registered yet
+		return nil
+	}
+	return c.metadata.dropUnused(ctx, id)
 }

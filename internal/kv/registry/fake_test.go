@@ -221,10 +221,19 @@ func (p *process) Do(ctx context.Context, size int, encode forward.Encode) (forw
 	return p.cluster.Do(ctx, size, encode)
 }
 
-func (p *process) Cluster() uint64          { return p.cluster.DataID() }
-func (p *process) IsLeader() bool           { return p.cluster.isLedBy(p.Process().Member) }
-func (p *process) Readable() error          { return nil }
-func (p *process) HasMap(id fsm.MapID) bool { return p.cluster.hasMap(id) }
+func (p *process) Cluster() uint64 { return p.cluster.DataID() }
+func (p *process) IsLeader() bool  { return p.cluster.isLedBy(p.Process().Member) }
+func (p *process) Readable() error { return nil }
+
+func (p *process) TypeOf(name string) (command.MapType, bool) {
+	if table := p.cluster.state.Find(name); table != nil {
+		return table.Kind()
+	}
+	return 0, false
+}
+
+// HasEntries reports false, like a node that holds no partition.
+func (p *process) HasEntries(string) bool { return false }
 
 func (p *process) CheckedIn() (processes []command.Process) {
 	for _, in := range p.cluster.state.Coverage().CheckIns {

@@ -56,6 +56,31 @@ func (s *openMaps) takeAll() []*Map {
 	return slices.Collect(maps.Values(s.all))
 }
 
+// has reports whether this process has opened a map.
+func (s *openMaps) has(id fsm.MapID) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.all[id] != nil
+}
+
+func (s *openMaps) ids() []fsm.MapID {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Keys(s.all))
+}
+
+// mismatched returns the existing maps that this process has opened only with another type.
+func (s *openMaps) mismatched(replicas Replicas) (existing []fsm.MapID) {
+	for _, own := range s.ids() {
+		known, exists := replicas.TypeOf(own.Name)
+		id := fsm.MapID{Name: own.Name, Type: known}
+		if exists && id != own && !s.has(id) {
+			existing = append(existing, id)
+		}
+	}
+	return existing
+}
+
 // A Map combines this process's handles of one map, and registers them with the metadata group. The exported methods
 // accept a nil Map, which stands for a tool's handle that declares nothing.
 type Map struct {
@@ -138,9 +163,8 @@ func (m *Map) SchemaInUse(version uint32) bool {
 
 func (m *Map) registration() fsm.Registration { return m.metadata.state.Registration(m.id) }
 
-// needsRegistration reports whether the local replica lacks this process's declaration. A declaration
-// without options and schema versions needs to be registered only if the map currently has declared
-// options.
+// needsRegistration reports whether the local replica lacks this process's declaration. Even an empty one keeps the
+// map from changing its type. That of the default map cannot change, so there it matters only if the map has options.
 func (m *Map) needsRegistration(self command.Process) bool {
 	d := m.declaration.Load()
 	if d == nil {
@@ -148,7 +172,7 @@ func (m *Map) needsRegistration(self command.Process) bool {
 	}
 	r := m.registration()
 	declaresNothing := d.Options.IsEmpty() && len(d.Schemas) == 0
-	if declaresNothing && r.Declared.IsEmpty() {
+	if m.id.Name == "" && declaresNothing && r.Declared.IsEmpty() {
 		return false
 	}
 	return !slices.ContainsFunc(r.Registrants, func(p fsm.Registrant) bool {

@@ -60,6 +60,44 @@ func (g *metadataGroup) retire(ctx context.Context, processes []command.Process,
 	return err
 }
 
+// dropUnused implements [Client.DropUnused]. The local replicas may lag, so each group checks the conditions again. The
+// metadata group comes last, because it frees the name. See docs/design/writes.md for the interleavings.
+func (g *metadataGroup) dropUnused(ctx context.Context, id fsm.MapID) error {
+	self := g.node.Process()
+	departed := g.node.Departed()
+	isGone := func(p command.Process) bool { return departed(p) || isRestartOf(self, p) }
+	var processes []command.Process
+	for _, p := range g.state.Registration(id).Registrants {
+		if !isGone(p.Process) {
+			return nil
+		}
+		processes = append(processes, p.Process)
+	}
+	var parts []Partition
+	if id.Type.IsPartitioned() {
+		parts = g.replicas.Partitions()
+	}
+	mayHaveEntries := g.replicas.HasEntries(id.Name) || (id.Type.IsPartitioned() && len(parts) == 0)
+	if mayHaveEntries {
+		return nil
+	}
+	if err := g.retire(ctx, processes, isGone); err != nil {
+		return err
+	}
+	for _, p := range parts {
+		outcome, err := p.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+			return command.AppendDropIfUnused(dst, timeout, id.Name, id.Type.EntryType())
+		})
+		if err != nil || outcome.Code != command.Applied {
+			return err
+		}
+	}
+	_, err := g.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+		return command.AppendDropIfUnused(dst, timeout, id.Name, id.Type)
+	})
+	return err
+}
+
 // pushOptions sends a partitioned map's options to partition p, with the limits divided by the
 // number of partitions n.
 func (g *metadataGroup) pushOptions(ctx context.Context, id fsm.MapID, p Partition, n int) error {

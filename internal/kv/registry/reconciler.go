@@ -96,7 +96,7 @@ func (r *reconciler) reconcile(ctx context.Context) error {
 		}
 		r.scan()
 	}
-	return errors.Join(r.retireObsolete(ctx), r.updatePartitions(ctx))
+	return errors.Join(r.retireObsolete(ctx), r.updatePartitions(ctx), r.dropUnused(ctx))
 }
 
 func (r *reconciler) register(ctx context.Context, open []*Map) error {
@@ -138,6 +138,15 @@ func (r *reconciler) retireObsolete(ctx context.Context) error {
 	return r.metadata.retire(ctx, processes, isObsolete)
 }
 
+// dropUnused drops the unused maps whose names this process needs for another type.
+func (r *reconciler) dropUnused(ctx context.Context) error {
+	var results []error
+	for _, id := range r.maps.mismatched(r.metadata.replicas) {
+		results = append(results, r.metadata.dropUnused(ctx, id))
+	}
+	return errors.Join(results...)
+}
+
 // updatePartitions corrects the options of the partitions that this node leads.
 func (r *reconciler) updatePartitions(ctx context.Context) error {
 	if len(r.partitioned) == 0 {
@@ -149,7 +158,7 @@ func (r *reconciler) updatePartitions(ctx context.Context) error {
 	}
 	var results []error
 	for _, id := range r.partitioned {
-		if !r.metadata.replicas.HasMap(id) {
+		if known, exists := r.metadata.replicas.TypeOf(id.Name); !exists || known != id.Type {
 			continue
 		}
 		want := splitLimits(r.metadata.state.Registration(id).Declared, len(parts))

@@ -39,14 +39,12 @@ func TestReconcilerActsOnlyOnDifferences(t *testing.T) {
 	})
 }
 
-func TestMapWithoutOptionsIsRegisteredOnlyIfOthersDeclareSome(t *testing.T) {
+func TestMapWithoutOptionsIsRegistered(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		c.start("a").Open(replicated, nil)
 		advance(time.Minute)
-		c.wantApplied()
-		c.start("b").Open(replicated, options(ttl(1)))
-		advance(time.Minute)
-		c.wantRegistrants(replicated, "a1", "b2")
+		c.wantApplied(command.Register)
+		c.wantRegistrants(replicated, "a1")
 	})
 }
 
