@@ -147,7 +147,8 @@ func (o tagsFunc) applyMap(s *kv.MapOptions) error {
 //
 // imdgo stores nil pointers itself, and passes unmarshal a pointer to a zero value, and a copy of the bytes that
 // it may keep. Both functions must be safe for concurrent use. If marshal fails, the write returns ErrInvalid. If
-// unmarshal fails or panics, Get misses and GetEntry returns [ErrMapMismatch].
+// unmarshal fails or panics, Get misses and GetEntry returns [ErrMapMismatch]. In both cases, GetOrLoad returns
+// the loaded value without caching it, and counts it in [Stats].LoadStoreErrors.
 //
 // encoding/json drops unexported fields and those tagged json:"-", such as password hashes or the extra fields of
 // an oauth2.Token. It returns empty slices and maps with omitempty as nil, replaces invalid UTF-8, and in an any,

@@ -149,6 +149,7 @@ var mistakeSpecs = []spec{
 			})
 			ok(t, err)
 		}
+		ok(t, m.Set(ctx, "k", faultyValue{"unmarshal"}))
 		_, err := m.GetEntry(ctx, "k")
 		wantErr(t, err, imdgo.ErrMapMismatch)
 		if errors.Is(err, imdgo.ErrClosed) {
