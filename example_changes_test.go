@@ -30,28 +30,44 @@ func ExampleMap_Update() {
 	// [tea milk] <nil>
 }
 
-// This example redeems a single-use token: only one caller in the whole cluster receives its value.
+// This example removes an item from a cart, and the cart with its last item.
 func ExampleDeleteEntry() {
 	cache := newCache()
 	defer cache.Close()
 
 	ctx := context.Background()
-	tokens := openMap[string, string](cache, "tokens")
+	carts := openMap[string, []string](cache, "carts", imdgo.SchemaVersion(1))
+	if err := carts.Set(ctx, "ada", []string{"tea"}); err != nil {
+		log.Fatal(err)
+	}
+	_, err := carts.Update(ctx, "ada", func(cart []string, found bool) ([]string, error) {
+		cart = slices.DeleteFunc(cart, func(item string) bool { return item == "tea" })
+		if len(cart) == 0 {
+			return nil, imdgo.DeleteEntry
+		}
+		return cart, nil
+	})
+	fmt.Println(carts.Len(), err)
+	// Output: 0 <nil>
+}
+
+// This example redeems a single-use token: only one caller in the whole cluster receives its value.
+func ExampleMap_GetAndDelete() {
+	cache := newCache()
+	defer cache.Close()
+
+	ctx := context.Background()
+	tokens := openMap[string, string](cache, "tokens", imdgo.TTL(10*time.Minute), imdgo.NoEviction)
 	if err := tokens.Set(ctx, "4711", "ada"); err != nil {
 		log.Fatal(err)
 	}
-	take := func(user string, found bool) (string, error) {
-		if !found {
-			return "", imdgo.ErrNotFound
-		}
-		return user, imdgo.DeleteEntry
+	for range 2 {
+		user, found, err := tokens.GetAndDelete(ctx, "4711")
+		fmt.Printf("%q %v %v\n", user, found, err)
 	}
-	fmt.Println(tokens.Update(ctx, "4711", take))
-	_, err := tokens.Update(ctx, "4711", take)
-	fmt.Println(errors.Is(err, imdgo.ErrNotFound))
 	// Output:
-	// ada <nil>
-	// true
+	// "ada" true <nil>
+	// "" false <nil>
 }
 
 // This example implements a fixed-window rate limiter that allows each user two requests per minute

@@ -202,6 +202,19 @@ func ExamplePartitionedMap_DeleteIfVersion() {
 	// Output: false <nil>
 }
 
+func ExamplePartitionedMap_GetAndDelete() {
+	stock, done := newStock()
+	defer done()
+
+	ctx := context.Background()
+	_ = stock.Set(ctx, "tea", 3)
+	fmt.Println(stock.GetAndDelete(ctx, "tea"))
+	fmt.Println(stock.GetAndDelete(ctx, "tea"))
+	// Output:
+	// 3 true <nil>
+	// 0 false <nil>
+}
+
 func ExamplePartitionedMap_Expire() {
 	stock, done := newStock()
 	defer done()

@@ -161,6 +161,12 @@ func (m *PartitionedMap[K, V]) DeleteIfVersion(ctx context.Context, key K, old V
 	return m.kv.DeleteIfVersion(guard.Context(ctx), m.typed.Key(key), uint64(old))
 }
 
+// GetAndDelete removes the entry under key, and returns its value to exactly one caller. After
+// [ErrUnknownOutcome], treat a token as used. See [Map.GetAndDelete].
+func (m *PartitionedMap[K, V]) GetAndDelete(ctx context.Context, key K) (value V, found bool, err error) {
+	return m.typed.GetAndDelete(guard.Context(ctx), key)
+}
+
 // Expire sets the entry under key to expire after ttl. See [Map.Expire].
 func (m *PartitionedMap[K, V]) Expire(ctx context.Context, key K, ttl time.Duration) (found bool, err error) {
 	return m.kv.Expire(guard.Context(ctx), m.typed.Key(key), ttl)

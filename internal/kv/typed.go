@@ -419,6 +419,20 @@ func (t *Typed[K, V]) Update(ctx context.Context, key K, change func(V, bool) (V
 	return result, changeErr
 }
 
+// GetAndDelete removes the entry under key, and returns its value.
+func (t *Typed[K, V]) GetAndDelete(ctx context.Context, key K) (v V, found bool, err error) {
+	v, err = t.Update(ctx, key, func(old V, found bool) (V, error) {
+		if !found {
+			return old, errs.ErrNotFound // an entry that is absent only for this handle must stay
+		}
+		return old, errs.ErrDeleteEntry
+	}, WriteOptions{})
+	if err == errs.ErrNotFound {
+		return v, false, nil
+	}
+	return v, err == nil, err
+}
+
 // change decodes old, calls the caller's function, and encodes the result.
 func (t *Typed[K, V]) change(s *Shard, key K, old content,
 	change func(V, bool) (V, error), opts WriteOptions) (zero V, next content, err error) {

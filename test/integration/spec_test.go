@@ -33,6 +33,7 @@ type mapOf[V any] interface {
 	Invalidate(ctx context.Context, keys ...string) error
 	InvalidateAll(ctx context.Context) error
 	DeleteIfVersion(ctx context.Context, key string, old imdgo.Version) (bool, error)
+	GetAndDelete(ctx context.Context, key string) (V, bool, error)
 	Expire(ctx context.Context, key string, ttl time.Duration) (bool, error)
 	Persist(ctx context.Context, key string) (bool, error)
 	Clear(ctx context.Context) error
@@ -85,6 +86,7 @@ func TestBothKindsOfMaps(t *testing.T) {
 		"methods": methodSpecs, "errors": errorSpecs, "reads": readSpecs, "loads": loadSpecs,
 		"shared loads": sharedLoadSpecs, "refreshes": refreshSpecs, "updates": updateSpecs,
 		"increments": incrementSpecs, "idle": idleSpecs, "ownership": ownershipSpecs, "mistakes": mistakeSpecs,
+		"tokens": getAndDeleteSpecs,
 	} {
 		forEachKind(t, name, func(t *testing.T, s *fixture) {
 			s.start(t, imdgotest.WithCacheOptions(imdgo.WithMaxValueSize(1000)))
@@ -213,6 +215,7 @@ func callAllMethods(ctx context.Context, m mapOf[string], key string) map[string
 		"SetMany":         func() error { return m.SetMany(ctx, map[string]string{key: "v"}) },
 		"Delete":          func() error { return m.Delete(ctx, key) },
 		"DeleteIfVersion": func() error { _, err := m.DeleteIfVersion(ctx, key, 1); return err },
+		"GetAndDelete":    func() error { _, _, err := m.GetAndDelete(ctx, key); return err },
 		"Expire":          func() error { _, err := m.Expire(ctx, key, time.Hour); return err },
 		"Persist":         func() error { _, err := m.Persist(ctx, key); return err },
 		"Clear":           func() error { return m.Clear(ctx) },

@@ -327,6 +327,8 @@ func TestWaitForAll(t *testing.T) {
 			func() error { _, err := m.DeleteIfVersion(ctx, "k", version()); return err },
 			func() error { _, _, err := m.SetIfAbsent(ctx, "k", 6); return err },
 			func() error { return m.Delete(ctx, "k") },
+			func() error { return m.Set(ctx, "k", 9) },
+			func() error { _, _, err := m.GetAndDelete(ctx, "k"); return err },
 			func() error { return m.Set(ctx, "k", 7) },
 			func() error { return m.Clear(ctx) },
 			func() error { return m.Set(ctx, "k", 8) },

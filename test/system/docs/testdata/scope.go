@@ -56,7 +56,6 @@ var (
 	readManyFromDatabase func(context.Context, []string) (map[string]int, error)
 	readProfile          func(context.Context, string) (*Profile, error)
 	renderPage           func(context.Context, string) (Page, error)
-	logIn                func(string)
 	compileRules         func(iter.Seq2[string, bool])
 	sendReports          func(context.Context) error
 )
