@@ -30,6 +30,7 @@ const (
 	SetIfAbsent
 	SetIfVersion
 	Delete
+	GetAndDelete
 	DeleteIfVersion
 	Load      // GetOrLoad
 	Inspect   // Stats and StateHash
@@ -64,6 +65,7 @@ var kindNames = []string{
 	SetIfAbsent:     "SetIfAbsent",
 	SetIfVersion:    "SetIfVersion",
 	Delete:          "Delete",
+	GetAndDelete:    "GetAndDelete",
 	DeleteIfVersion: "DeleteIfVersion",
 	Load:            "GetOrLoad",
 	Inspect:         "Inspect",
@@ -218,6 +220,7 @@ type anyMap interface {
 	InvalidateAll(ctx context.Context) error
 	Clear(ctx context.Context) error
 	DeleteIfVersion(ctx context.Context, key string, old imdgo.Version) (bool, error)
+	GetAndDelete(ctx context.Context, key string) (Value, bool, error)
 }
 
 // Caller makes calls on one node.
@@ -341,6 +344,9 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 		return m.Delete(ctx, req.Keys...)
 	case DeleteIfVersion:
 		res.Stored, err = m.DeleteIfVersion(ctx, req.Keys[0], imdgo.Version(req.OldVersion))
+	case GetAndDelete:
+		value, res.Stored, err = m.GetAndDelete(ctx, req.Keys[0])
+		res.Value = value.N
 	case Clear:
 		return m.Clear(ctx)
 	case Load, LoadMany:

@@ -187,6 +187,27 @@ func TestRegistersFindCallsThatAreNotLinearizable(t *testing.T) {
 	}
 }
 
+func TestRegistersGiveAValueToOneGetAndDelete(t *testing.T) {
+	take := call.Call{Kind: call.GetAndDelete, Keys: []string{"0"}}
+	found, absent, unknown := call.Result{Value: 1, Stored: true}, call.Result{}, call.Result{Outcome: call.Unknown}
+	for name, c := range map[string]struct {
+		first, second call.Result
+		wantViolation string
+	}{
+		"one":           {absent, found, ""},
+		"both":          {found, found, "not linearizable"},
+		"neither":       {absent, absent, "not linearizable"},
+		"another value": {absent, call.Result{Value: 2, Stored: true}, "not linearizable"},
+		"perhaps one":   {unknown, absent, ""},
+	} {
+		var h history
+		h.add("a", 1, 2, call.Call{Kind: call.Set, Keys: take.Keys, Value: 1}, call.Result{})
+		h.add("a", 3, 5, take, c.first)
+		h.add("b", 4, 6, take, c.second)
+		expect(t, name, &registers{}, nil, h, c.wantViolation)
+	}
+}
+
 // A write of unknown outcome may be applied at any later time, once, or never.
 func TestRegistersAllowUnknownOutcomes(t *testing.T) {
 	key := []string{"0"}

@@ -106,7 +106,7 @@ func neededTime(e *Event, roundTrip time.Duration) time.Duration {
 	network := maxRoundTrips * roundTrip
 	pauses := e.Call.Delay
 	switch e.Call.Kind {
-	case call.Update, call.Rewrite:
+	case call.Update, call.Rewrite, call.GetAndDelete:
 		network *= maxUpdateAttempts
 	case call.Snapshot:
 		pauses *= replicaKeys // no map has more entries

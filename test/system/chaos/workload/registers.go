@@ -49,7 +49,7 @@ func (w *registers) use(c *Client) {
 			Consistency: call.Consistency{Linearizable: true},
 		}
 		last := seen[key]
-		switch kind := c.IntN(10); {
+		switch kind := c.IntN(12); {
 		case kind < 4:
 		case kind < 6:
 			req.Kind = call.Set
@@ -60,8 +60,11 @@ func (w *registers) use(c *Client) {
 		case kind < 8:
 			req.Kind = call.Delete
 			req.Consistency = call.Consistency{}
+		case kind < 10:
+			req.Kind = call.GetAndDelete
+			req.Consistency = call.Consistency{}
 		case last == nil || last.Result.Version == 0:
-		case kind < 9:
+		case kind < 11:
 			req.Kind = call.SetIfVersion
 			req.Consistency = call.Consistency{}
 			req.OldVersion = last.Result.Version
@@ -203,6 +206,8 @@ func step(state int64, e *Event, values map[uint64]int64) (bool, int64) {
 		return true, next
 	case e.Result.Outcome == call.Unknown:
 		return true, state
+	case e.Call.Kind == call.GetAndDelete:
+		return e.Result.Value == state && e.Result.Stored == (state != 0), next
 	case e.Result.Stored:
 		return holds, next
 	case e.Call.Kind == call.DeleteIfVersion: // the result has no version
@@ -249,7 +254,8 @@ func withoutValue(events []*Event, e *Event) []*Event {
 				changed = true
 			}
 			mayHaveApplied := o.Result.Stored || o.Result.Outcome == call.Unknown
-			deletes := o.Call.Kind == call.Delete || (o.Call.Kind == call.DeleteIfVersion && mayHaveApplied)
+			mayDelete := o.Call.Kind == call.DeleteIfVersion || o.Call.Kind == call.GetAndDelete
+			deletes := o.Call.Kind == call.Delete || (mayDelete && mayHaveApplied)
 			if removed[o] && deletes {
 				return events
 			}
