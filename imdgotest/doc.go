@@ -25,6 +25,7 @@
 //	}
 //
 // Time in a bubble advances only while every goroutine is blocked, so a polling loop must sleep.
+// A sleep runs every heartbeat, which takes CPU time, so skip a long TTL with [Cluster.Advance].
 // Real TCP connections do not work in a bubble; see [WithLoopback].
 //
 // # Fault injection without a Cluster
