@@ -151,3 +151,20 @@ func TestRefreshedValueDoesNotGoBackAfterAnOutage(t *testing.T) {
 		})
 	}
 }
+
+func TestCallerDoesNotWaitForTheLeaseOfARefresh(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.open(refreshing...)[1]
+		db := newDatabase(slow)
+		f.read(m, 1, db)
+		time.Sleep(refreshAfter + time.Second)
+		f.cluster.Isolate(f.nodes[1].Name)
+		defer f.cluster.Heal()
+		f.start(m, 1, db.load).want(100)
+		db.commit()
+		canceled, cancel := context.WithCancel(bg)
+		cancel()
+		f.must(m.Invalidate(canceled, 1))
+		f.start(m, 1, db.load).want(101).after(100*ms+slow, 0)
+	})
+}

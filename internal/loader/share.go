@@ -49,6 +49,8 @@ func (w *waiter) reliesOn(fl *flight) bool {
 	switch {
 	case isOfNoUse:
 		return false
+	case fl.stamp == nil && f.owner == nil: // a refresh waits longer for its lease than a caller may
+		return false
 	case fl.stamp == nil: // it asks for the lease, or waits for another node
 		return !r.isLate || f.mustLoad
 	case r.precedes(fl):
