@@ -53,7 +53,7 @@ func (w *waiter) reliesOn(fl *flight) bool {
 		return false
 	case fl.stamp == nil: // it asks for the lease, or waits for another node
 		return !r.isLate || f.mustLoad
-	case r.precedes(fl):
+	case r.precedes(fl) && !f.isFinished: // otherwise it has passed on its result before w joined
 		return true
 	}
 	return !r.isLate && !fl.isFutile.Load()

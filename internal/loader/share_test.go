@@ -212,3 +212,17 @@ func TestPanicAndGoexitReachTheCallersOfTheLoad(t *testing.T) {
 		f.equal("logged panics", f.log.count("event=load_panicked"), 1)
 	})
 }
+
+// The second caller arrives before the first one's load, but its lookup lasts until that has only its store left.
+func TestCallerThatMissesAResultLoadsAtHalfTime(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.open(imdgo.Linearizable)[1]
+		f.cluster.Isolate(f.nodes[1].Name)
+		defer f.cluster.Heal()
+		db := newDatabase(quick)
+		first := f.startWithin(30*ms, m, 1, db.load)
+		second := f.startWithin(90*ms, m, 1, db.load)
+		first.want(100)
+		second.want(100).after(45*ms+quick, 0)
+	})
+}
