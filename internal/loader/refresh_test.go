@@ -168,3 +168,18 @@ func TestCallerDoesNotWaitForTheLeaseOfARefresh(t *testing.T) {
 		f.start(m, 1, db.load).want(101).after(100*ms+slow, 0)
 	})
 }
+
+func TestRefreshThatHangsDoesNotStopThoseOfOtherNodes(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.open(imdgo.TTL(time.Hour), imdgo.RefreshAfter(2*time.Second))
+		db := newDatabase(slow)
+		f.read(maps[0], 0, db)
+		time.Sleep(3 * time.Second)
+		want := db.commit()
+		f.read(maps[1], 0, newDatabase(time.Hour))
+		time.Sleep(settle)
+		f.equal("refreshes within the timeout", f.readFor(timeout, 1, db, maps[2]), 0)
+		f.readFor(3*time.Second, 1, db, maps[2])
+		f.equal("value", f.read(maps[2], 0, db), want)
+	})
+}
