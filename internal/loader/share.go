@@ -45,9 +45,12 @@ func (g *Group) poll(r *request, waiters []*waiter) (answered, looking []*waiter
 func (w *waiter) reliesOn(fl *flight) bool {
 	r := w.request
 	f := fl.fetch
-	isOfNoUse := f.signature != r.signature || f.isAbandoned || fl.isSlow || (w.isAlone && f.owner != r)
 	switch {
-	case isOfNoUse:
+	case f.signature != r.signature || f.isAbandoned || fl.isSlow:
+		return false
+	case w.isAlone && f.owner != r:
+		return false
+	case w.hasRefused && !r.acceptsErrorsOf(f): // a series of such loads would starve it
 		return false
 	case fl.stamp == nil && f.owner == nil: // a refresh waits longer for its lease than a caller may
 		return false
@@ -70,7 +73,7 @@ func (g *Group) startFetch(r *request, waiters []*waiter) {
 	f.scope.caller = &r.timing
 	f.mustLoad = r.isLate
 	for _, w := range waiters {
-		f.mustLoad = f.mustLoad || w.hasWaited || w.isAlone
+		f.mustLoad = f.mustLoad || w.hasWaited || w.isAlone || w.hasRefused
 		f.isSecond = f.isSecond || slices.ContainsFunc(g.keys[r.key(w.Key)].flights, (*flight).isLoading)
 		fl := g.addFlight(f, w.Hit)
 		fl.isReload = w.isReload
@@ -96,7 +99,7 @@ func (g *Group) answerWaiters(fl *flight) (isReceived bool) {
 		switch {
 		case w.answer != nil || r.signature != f.signature:
 		case !w.accepts(fl):
-			w.isAlone = w.isAlone || (r.precedes(fl) && r.source.isMany())
+			w.hasRefused = true
 		case r.precedes(fl):
 			answer := fl.result
 			if r != f.owner {
@@ -117,8 +120,7 @@ func (g *Group) answerWaiters(fl *flight) (isReceived bool) {
 	return isReceived
 }
 
-// accepts reports whether the result of fl is one for w. Any key can fail a batch, and GetOrLoad must return the error
-// of a function like its own.
+// accepts reports whether the result of fl is one for w.
 func (w *waiter) accepts(fl *flight) bool {
 	r := w.request
 	f := fl.fetch
@@ -128,9 +130,15 @@ func (w *waiter) accepts(fl *flight) bool {
 	case w.isAlone: // another useless result could displace its own
 		return false
 	case fl.result.err != nil:
-		return f.owner != nil && !r.source.isMany() && !f.source.isMany()
+		return r.acceptsErrorsOf(f)
 	}
 	return fl.result.found || r.source.isMany()
+}
+
+// acceptsErrorsOf reports whether r may return an error of f. Any key can fail a batch, and GetOrLoad must return the
+// error of a function like its own.
+func (r *request) acceptsErrorsOf(f *fetch) bool {
+	return f.owner == r || (f.owner != nil && !r.source.isMany() && !f.source.isMany())
 }
 
 // lacksValue reports whether fl has ended with an error or without a value, and a lookup can check that result like a

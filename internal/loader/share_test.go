@@ -226,3 +226,25 @@ func TestCallerThatMissesAResultLoadsAtHalfTime(t *testing.T) {
 		second.want(100).after(45*ms+quick, 0)
 	})
 }
+
+// GetOrLoad accepts neither the error of a batch nor its omission of a key, and new batches keep starting.
+func TestBatchesDoNotStarveGetOrLoad(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.open(tagged)[1]
+		for _, batchErr := range []error{nil, errDown} {
+			batches := failing(slow, batchErr)
+			f.calls.Go(func() {
+				for range 200 {
+					f.calls.Go(func() { _, _ = m.GetOrLoadMany(bg, []int{noRow}, batches.loadMany) })
+					time.Sleep(2 * ms)
+				}
+			})
+			for range 6 {
+				time.Sleep(7 * ms)
+				c := f.start(m, noRow, failing(slow, imdgo.ErrNotFound).load).wantErr(imdgo.ErrNotFound)
+				atMost(f, "call", c.took, 2*slow+4*roundTrip)
+			}
+			f.calls.Wait()
+		}
+	})
+}
