@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -225,5 +226,36 @@ func TestConvergedAndAdvanceWaitForPendingStores(t *testing.T) {
 		time.Sleep(settle)
 		f.start(maps[1], 2, db.load).want(100)
 		f.wantQueries(db, 3)
+	})
+}
+
+// A batch keeps its values one by one. A caller that finds the first must find it with Get too.
+func TestGetFindsAValueWhileItsBatchIsBeingKept(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.open()[1]
+		canceled, cancel := context.WithCancel(bg) // a hit succeeds, and a miss does not wait
+		cancel()
+		keys := make([]int, 500)
+		for round := range testtier.Pick(2, 20) {
+			for i := range keys {
+				keys[i] = 1000*(round+1) + i
+			}
+			db := newDatabase(0)
+			loaded := make(chan struct{})
+			f.calls.Go(func() {
+				_, err := m.GetOrLoadMany(bg, keys, func(ctx context.Context, keys []int) (map[int]int, error) {
+					defer close(loaded)
+					return db.loadMany(ctx, keys)
+				})
+				f.equal("error", err, nil)
+			})
+			<-loaded
+			for err := canceled.Err(); err != nil; runtime.Gosched() {
+				_, err = m.GetOrLoad(canceled, keys[0], db.load)
+			}
+			_, found := m.Get(keys[0])
+			f.equal("found", found, true)
+			f.calls.Wait()
+		}
 	})
 }
