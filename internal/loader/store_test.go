@@ -221,3 +221,18 @@ func TestPendingStoresTakeBoundedMemory(t *testing.T) {
 		})
 	}
 }
+
+// The lookup times out, so the node loads a key that has an entry.
+func TestStoreThatConflictsWithAnEntryIsNotRepeated(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.open(imdgo.Linearizable)
+		f.must(maps[0].Set(bg, 1, 7))
+		f.cluster.Delay(f.nodes[0].Name, f.nodes[1].Name, 5*ms)
+		time.Sleep(time.Second)
+		before := f.nodes[0].Cache.Stats().AppliedIndex
+		f.startWithin(20*ms, maps[1], 1, returning(100, quick)).want(100)
+		time.Sleep(200 * ms)
+		atMost(f, "log entries", int(f.nodes[0].Cache.Stats().AppliedIndex-before), 5)
+		f.wantStored(maps[0], 1, 7)
+	})
+}
