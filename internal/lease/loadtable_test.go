@@ -250,3 +250,15 @@ func TestReleasesDoNotWaitForEachOther(t *testing.T) {
 		})
 	}
 }
+
+func TestRenewalDoesNotUndoAReleaseInTheSameBatch(t *testing.T) {
+	withLeader(t, func(l leader) {
+		l.request(a)
+		s := server{&groupState{loads: l.loadTable}, a}
+		q := batchRequest{Renewals: []renewal{{keySet: k}}, Releases: []keySet{k}}
+		if err := s.batch(t.Context(), &q, new(batchResponse)); err != nil {
+			t.Fatal(err)
+		}
+		l.want(l.request(b), Granted)
+	})
+}
