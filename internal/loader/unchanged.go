@@ -111,7 +111,8 @@ func (r *request) markFutile(loading []*flight) {
 	})
 }
 
-// Forget evicts the local value of a key, and keeps the results of its running loads from all later callers.
+// Forget evicts the local value of a key. The results of its running loads are not kept, and no caller waits for them
+// unless it precedes them.
 func (g *Group) Forget(name, key string) {
 	k := local.Key{Map: name, Key: key}
 	g.mu.Lock()
