@@ -17,7 +17,9 @@ import (
 func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 	const op = "invalidating entries"
 	defer errs.Catch(m.Store.Fail, &err)
-	if err := cmp.Or(m.Store.Err(), m.checkRemoval(keys), m.confirmMismatch()); err != nil {
+	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait) // for both waits together
+	defer cancel()
+	if err := cmp.Or(m.Store.Err(), m.checkRemoval(keys), m.confirmMismatch(ctx)); err != nil {
 		return m.Wrap(op, err)
 	}
 	routed := make([]invalidation.Key, len(keys))
@@ -36,7 +38,9 @@ func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 func (m *Map) InvalidateAll(ctx context.Context) (err error) {
 	const op = "invalidating all entries"
 	defer errs.Catch(m.Store.Fail, &err)
-	if err := cmp.Or(m.Store.Err(), m.confirmMismatch()); err != nil {
+	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait) // for both waits together
+	defer cancel()
+	if err := cmp.Or(m.Store.Err(), m.confirmMismatch(ctx)); err != nil {
 		return m.Wrap(op, err)
 	}
 	ticket, err := m.Store.invalidations.AddAll(m.identity())
@@ -50,12 +54,10 @@ func (m *Map) InvalidateAll(ctx context.Context) (err error) {
 // confirmMismatch returns ErrMapMismatch if the map is certain to exist with another type. The local replica alone
 // cannot tell: the map may have just taken this handle's type, and other nodes may be caching values already. So
 // without a response from the leader, the removal must be queued.
-func (m *Map) confirmMismatch() error {
+func (m *Map) confirmMismatch(ctx context.Context) error {
 	if m.checkType() == nil || m.Store.node.Outage() != 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(m.Store.closing, invalidation.MaxWait)
-	defer cancel()
 	isCurrent := m.Store.node.Reads.Barrier(ctx) == nil
 	if !isCurrent {
 		return nil
@@ -65,8 +67,7 @@ func (m *Map) confirmMismatch() error {
 
 // awaitRemoval is [Store.awaitInvalidation] for a removal from m. It also reports a mismatch that is unconfirmed.
 func (m *Map) awaitRemoval(ctx context.Context, t *invalidation.Ticket, everywhere bool) error {
-	applied, err := m.Store.awaitInvalidation(ctx, t, everywhere)
-	if applied || err != nil {
+	if _, err := m.Store.awaitInvalidation(ctx, t, everywhere); err != nil {
 		return err
 	}
 	return m.checkType()
