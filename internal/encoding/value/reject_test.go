@@ -127,7 +127,7 @@ func TestEncodeChecksTheTypesInAnAny(t *testing.T) {
 }
 
 func TestEncodeRejectsAStructInAnAny(t *testing.T) {
-	const reason = ": a struct would not return as a struct; use a concrete type, or a Codec"
+	const reason = ": a struct would not return as a struct; convert it to a string, or use a concrete type or a Codec"
 	rejectValue(t, []*holder{{Base{}}}, "an any in holder.X holds Base"+reason+"[*holder]")
 	rejectValue(t, holder{&Base{}}, "holds *Base"+reason)
 	rejectValue(t, holder{[]any{map[string][]Base{}}}, "holds map[string][]Base[][]"+reason)
@@ -140,7 +140,7 @@ func rejectInAnyField[T any](t *testing.T, reason string) {
 	type defined map[label]T
 	type embedding struct{ holder }
 	var zero T
-	reason += "; use a concrete type, or a Codec[*"
+	reason += "; convert it to a string, or use a concrete type or a Codec[*"
 	for _, content := range []any{
 		zero, &zero, (*T)(nil), []T{zero}, []T(nil), [1]T{}, [0]*T{}, map[string][]T{}, defined{},
 		[]any{map[string]any{"k": ptr(any(zero))}},

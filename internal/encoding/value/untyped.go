@@ -112,8 +112,8 @@ func (e *contentError) Error() string {
 	if e.mode == untyped {
 		return fmt.Sprintf("%v: %v; open a map of that type, with a Codec", ErrUnsupported, e.cause)
 	}
-	return fmt.Sprintf("%v: an any in %s%s holds %v; use a concrete type, or %s", ErrUnsupported, e.holder, e.path,
-		e.cause, codecFor(e.holder))
+	return fmt.Sprintf("%v: an any in %s%s holds %v; convert it to a string, or use a concrete type or %s",
+		ErrUnsupported, e.holder, e.path, e.cause, codecFor(e.holder))
 }
 
 func (*contentError) Unwrap() error { return ErrUnsupported }

@@ -266,7 +266,7 @@ func TestDecimalsAndUUIDs(t *testing.T) {
 func TestUUIDInAnAnyIsRejected(t *testing.T) {
 	type row struct{ Attributes datatypes.JSONMap }
 	for _, content := range []any{uuid.New(), []uuid.UUID{}, datatypes.JSON(`{}`), datatypes.Date(midnight)} {
-		wantRemedy(t, row{datatypes.JSONMap{"v": content}}, "use a concrete type, or a Codec[*types.row]")
+		wantRemedy(t, row{datatypes.JSONMap{"v": content}}, "use a concrete type or a Codec[*types.row]")
 	}
 	want := row{datatypes.JSONMap{"id": [16]byte(uuid.New()), "at": midnight}} // as pgx scans these columns
 	wantSameJSON(t, roundTrip(t, want), want)
