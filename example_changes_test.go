@@ -57,7 +57,8 @@ func ExampleMap_GetAndDelete() {
 	defer cache.Close()
 
 	ctx := context.Background()
-	tokens := openMap[string, string](cache, "tokens", imdgo.TTL(10*time.Minute), imdgo.NoEviction)
+	tokens := openMap[string, string](cache, "tokens", imdgo.SchemaVersion(1), imdgo.TTL(10*time.Minute),
+		imdgo.NoEviction)
 	if err := tokens.Set(ctx, "4711", "ada"); err != nil {
 		log.Fatal(err)
 	}
