@@ -398,9 +398,8 @@ func ExampleKey() {
 	// true
 }
 
-// All nodes must open a map with the same key type. OpenMap returns ErrMapMismatch if this node
-// knows the map with another key type. If this node does not know the map yet, the first write
-// returns that error.
+// All nodes must open a map with the same key type. OpenMap returns ErrMapMismatch if this process
+// has opened the map with another one, or its node holds such entries. Otherwise writes return that error.
 func ExampleOpenMap_mismatch() {
 	cache := newCache()
 	defer cache.Close()

@@ -33,8 +33,8 @@ type PartitionedMap[K Key, V any] struct {
 type PartitionKeyer interface{ PartitionKey() string }
 
 // OpenPartitionedMap returns the partitioned map with the given name, which is 1 to 255 bytes long.
-// It does not wait for other nodes: it declares the options in the background (see [MapOption]), and
-// the first method call waits until the partitions exist.
+// It declares the options in the background (see [MapOption]), and the first method call waits until
+// the partitions exist. It waits for other nodes only to change the type of an unused map; see [Key].
 //
 // [MaxEntries] and [MaxBytes] are divided evenly among the partitions; see [WithPartitionCount]. If
 // a limit does not allow one entry per partition, OpenPartitionedMap or the first call returns

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
@@ -18,19 +17,24 @@ import (
 // MismatchedMaps implements [registry.Client.Mismatched].
 func (s *Store) MismatchedMaps() []string { return s.registry.Mismatched() }
 
-// freeName returns ErrMapMismatch if a map exists with another type than want, unless it is unused. It then drops it.
+// freeName tries to drop a map that exists with another type than want. It returns ErrMapMismatch only if the map is
+// used locally. Its registrants may have exited, and a program that fails to start would never retire them.
 func (s *Store) freeName(table *fsm.Table, want command.MapType) (err error) {
 	defer errs.Catch(s.Fail, &err)
 	known, exists := table.Kind()
 	if !exists || known == want {
 		return nil
 	}
+	id := fsm.MapID{Name: table.Name(), Type: known}
+	if s.registry.IsUsedLocally(id) {
+		return checkType(table, want)
+	}
 	ctx, cancel := s.WithTimeout(s.closing)
 	defer cancel()
-	if err := s.registry.DropUnused(ctx, fsm.MapID{Name: table.Name(), Type: known}); err != nil {
-		return fmt.Errorf("%w: dropping the unused map: %w", mismatchError(known, want), errs.NotSent(err))
+	if err := s.registry.DropUnused(ctx, id); err != nil {
+		s.Log.Debug("failed to drop an unused map; retrying in the background", "map", id.Name, "error", err)
 	}
-	return checkType(table, want)
+	return nil
 }
 
 // registryReplicas are the [registry.Replicas] of a node.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 )
 
 // A release adds the locale to the key of a page.
@@ -149,8 +150,7 @@ func TestEmptyMapKeepsItsKeyTypeWhileAMemberHasItOpen(t *testing.T) {
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		old, next := startMismatched(t, s)
 		wantPersistent(t, s.Node("n2"), typeMismatch)
-		_, err := tryOpenPages[localeKey](s, "n3")
-		wantErr(t, err, imdgo.ErrMapMismatch)
+		wantErr(t, openPagesOn[localeKey](t, s, "n3").Set(ctx, germanHome, "v"), imdgo.ErrMapMismatch)
 		ok(t, old.Delete(ctx, homePath))
 
 		s.Kill("n1") // it is still a member
@@ -193,7 +193,7 @@ func TestMapChangesItsKind(t *testing.T) {
 	})
 }
 
-// The node knows the map when the release opens it, and its previous process is still registered.
+// The node knows the map when the release opens it.
 func TestOpenMapChangesKeyTypeOfUnusedMap(t *testing.T) {
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
@@ -213,7 +213,97 @@ func TestOpenMapChangesKeyTypeOfUnusedMap(t *testing.T) {
 		_, err = tryOpenPages[localeKey](s, "n1")
 		wantErr(t, err, imdgo.ErrMapMismatch) // this process has it open
 		restart()
+		time.Sleep(5 * time.Second) // the previous process is retired
 		ok(t, openPagesOn[localeKey](t, s, "n1").Set(ctx, germanHome, "v"))
+	})
+}
+
+// The stopped processes are still registered. If OpenMap failed, the release would exit before it could retire them.
+func TestEmptyMapOpensWithNewKeyTypeAfterAllMembersRestart(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.Cluster = imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()))
+		for _, node := range threeNodes {
+			ok(t, openPagesOn[pathKey](t, s, node).Delete(ctx, homePath))
+		}
+		time.Sleep(time.Second) // the map is registered
+		for _, node := range threeNodes {
+			s.Stop(node)
+		}
+		for _, node := range threeNodes {
+			s.Start(node)
+		}
+		s.WaitReady()
+		row := newPageRow()
+		var next keyedMap[localeKey]
+		for _, node := range threeNodes {
+			next = openPagesOn[localeKey](t, s, node)
+			wantErr(t, next.Set(ctx, germanHome, "v"), imdgo.ErrMapMismatch)
+			wantErr(t, next.Invalidate(ctx, germanHome), imdgo.ErrMapMismatch)
+			row.wantQueries(t, next, 3)
+		}
+		wantProblem(t, s.Node("n1"), typeMismatch, `"m"`)
+
+		wantTypeChanged(t, s)
+		openPagesOn[localeKey](t, s, "n1") // before a write creates the map again
+		ok(t, next.Set(ctx, germanHome, "v"))
+	})
+}
+
+// Until n1 opens the sessions again, only its previous process declares the higher limit.
+func TestChangeOfKeyTypeKeepsOptionsOfOtherMaps(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.Cluster = imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()))
+		open[int, string](t, s.Node("n2").Cache, "sessions", imdgo.MaxEntries(10))
+		time.Sleep(time.Second) // the lower limit is registered first
+		sessions := open[int, string](t, s.Node("n1").Cache, "sessions", imdgo.MaxEntries(100))
+		for i := range 20 {
+			ok(t, sessions.Set(ctx, i, "v"))
+		}
+		ok(t, openPagesOn[pathKey](t, s, "n1").Delete(ctx, homePath))
+		time.Sleep(time.Second) // the map is registered
+		s.Stop("n1")
+		s.Start("n1")
+		s.WaitReady()
+
+		next := openPagesOn[localeKey](t, s, "n1")
+		time.Sleep(time.Second) // the reconciler tries too
+		sessions = open[int, string](t, s.Node("n1").Cache, "sessions", imdgo.MaxEntries(100))
+		imdgotest.Eventually(t, 10*time.Second, func() error { return next.Set(ctx, germanHome, "v") })
+		if n := sessions.Len(); n != 20 {
+			t.Errorf("the other map has %d entries, want 20", n)
+		}
+	})
+}
+
+func TestInvalidationOfMismatchedMapWaitsNoLongerThanOthers(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
+		leader := s.Leader().Name
+		follower := s.Followers()[0].Name
+		next := openPagesOn[localeKey](t, s, follower)
+		ok(t, openPagesOn[pathKey](t, s, leader).Set(ctx, homePath, "v"))
+		wantProblem(t, s.Node(follower), typeMismatch, "")
+		s.Delay(leader, follower, 2*invalidation.MaxWait)
+		defer s.Delay(leader, follower, 0)
+
+		wantMismatchWithin := func(ctx context.Context, limit time.Duration) {
+			t.Helper()
+			invalidateKey := func(ctx context.Context) error { return next.Invalidate(ctx, germanHome) }
+			for _, invalidate := range []func(context.Context) error{invalidateKey, next.InvalidateAll} {
+				start := time.Now()
+				wantErr(t, invalidate(ctx), imdgo.ErrMapMismatch)
+				if took := time.Since(start); took > limit {
+					t.Errorf("the call took %v, want at most %v", took, limit)
+				}
+			}
+		}
+		canceled, cancel := context.WithCancel(ctx)
+		cancel()
+		wantMismatchWithin(canceled, 0)
+		wantMismatchWithin(ctx, invalidation.MaxWait)
 	})
 }
 

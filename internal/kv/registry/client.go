@@ -122,11 +122,13 @@ func (c *Client) Mismatched() (names []string) {
 	return names
 }
 
-// DropUnused drops a map if it is empty, and no member has it open. Otherwise it returns nil too. It waits for other
+// IsUsedLocally reports whether this process has opened a map, or this node holds any of its entries.
+func (c *Client) IsUsedLocally(id fsm.MapID) bool {
+	return c.maps.has(id) || c.metadata.replicas.HasEntries(id.Name)
+}
+
+// DropUnused drops a map if it is empty, and has no registrants. Otherwise it returns nil too. It waits for other
 // nodes only if this node's replicas show the map as unused.
 func (c *Client) DropUnused(ctx context.Context, id fsm.MapID) error {
-	if c.maps.has(id) { // perhaps it is not registered yet
-		return nil
-	}
 	return c.metadata.dropUnused(ctx, id)
 }

@@ -63,15 +63,9 @@ func (g *metadataGroup) retire(ctx context.Context, processes []command.Process,
 // dropUnused implements [Client.DropUnused]. The local replicas may lag, so each group checks the conditions again. The
 // metadata group comes last, because it frees the name. See docs/design/writes.md for the interleavings.
 func (g *metadataGroup) dropUnused(ctx context.Context, id fsm.MapID) error {
-	self := g.node.Process()
-	departed := g.node.Departed()
-	isGone := func(p command.Process) bool { return departed(p) || isRestartOf(self, p) }
-	var processes []command.Process
-	for _, p := range g.state.Registration(id).Registrants {
-		if !isGone(p.Process) {
-			return nil
-		}
-		processes = append(processes, p.Process)
+	// Even a process that has exited counts until it is retired, which affects all maps and so must await retireDelay.
+	if len(g.state.Registration(id).Registrants) > 0 {
+		return nil
 	}
 	var parts []Partition
 	if id.Type.IsPartitioned() {
@@ -80,9 +74,6 @@ func (g *metadataGroup) dropUnused(ctx context.Context, id fsm.MapID) error {
 	mayHaveEntries := g.replicas.HasEntries(id.Name) || (id.Type.IsPartitioned() && len(parts) == 0)
 	if mayHaveEntries {
 		return nil
-	}
-	if err := g.retire(ctx, processes, isGone); err != nil {
-		return err
 	}
 	for _, p := range parts {
 		outcome, err := p.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
