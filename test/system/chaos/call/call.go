@@ -53,7 +53,6 @@ const (
 	Probe          // a Read that also reports Result.Member
 	Commit         // changes a row of the database to the version Value; it only reports Result.Member
 	Gaps           // counts the invalidation gaps that the process has seen, in Result.Value
-	Snapshots      // counts the snapshot transfers to the process that have ended, in Result.Value
 )
 
 var kindNames = []string{
@@ -88,7 +87,6 @@ var kindNames = []string{
 	Probe:           "Probe",
 	Commit:          "Commit",
 	Gaps:            "Gaps",
-	Snapshots:       "Snapshots",
 }
 
 func (k Kind) String() string { return kindNames[k] }
@@ -275,9 +273,6 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 		return nil
 	case Gaps:
 		res.Value, err = c.counter("imdgo_invalidation_gaps_total")
-		return err
-	case Snapshots:
-		res.Value, err = c.snapshots()
 		return err
 	case Pending:
 		res.Pending = c.cache.Stats().PendingInvalidations

@@ -24,7 +24,6 @@ type Query struct {
 	Version int64         // the database version when the query started
 	Delay   time.Duration // how long the query takes
 	Timeout time.Duration // for a page: the timeout of the call whose function builds it
-	Earlier int           // the earlier queries for its first key that were still running on its node, and not canceled
 }
 
 // Lookup is the result of a call that a load function makes to build pages.
@@ -39,19 +38,11 @@ type database struct {
 	mu         sync.Mutex
 	unreported map[string][]Query // queries that no Result has reported yet, by map name
 	lookups    []Lookup           // those that no Result has reported yet
-	running    []runningQuery
-}
-
-type runningQuery struct {
-	Query
-	ctx context.Context
 }
 
 // query records a query for keys of the named map, and returns after delay.
 func (d *database) query(ctx context.Context, name string, keys []string, delay time.Duration) error {
-	q := Query{Map: name, Keys: slices.Clone(keys), Version: DatabaseVersion(), Delay: delay}
-	end := d.start(ctx, q)
-	defer end()
+	d.addQuery(Query{Map: name, Keys: slices.Clone(keys), Version: DatabaseVersion(), Delay: delay})
 	select {
 	case <-time.After(delay):
 		return nil
@@ -60,23 +51,13 @@ func (d *database) query(ctx context.Context, name string, keys []string, delay 
 	}
 }
 
-// start records a query, which runs until ctx is done or end is called.
-func (d *database) start(ctx context.Context, q Query) (end func()) {
+func (d *database) addQuery(q Query) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.running = slices.DeleteFunc(d.running, func(r runningQuery) bool { return r.ctx.Err() != nil })
-	for _, r := range d.running {
-		if r.Map == q.Map && slices.Contains(r.Keys, q.Keys[0]) {
-			q.Earlier++
-		}
-	}
-	ctx, end = context.WithCancel(ctx)
-	d.running = append(d.running, runningQuery{q, ctx})
 	if d.unreported == nil {
 		d.unreported = map[string][]Query{}
 	}
 	d.unreported[q.Map] = append(d.unreported[q.Map], q)
-	return end
 }
 
 // takeQueries returns the queries of a map that have started since the previous call.
@@ -162,9 +143,7 @@ func (c *Caller) build(ctx context.Context, req *Call, keys []string) (map[strin
 // it may be stored with an old row. The nested call is reported as a [Lookup], so that its result is still checked.
 func (c *Caller) buildPages(ctx context.Context, name string, nested *Call) (map[string]Value, error) {
 	version := DatabaseVersion()
-	end := c.database.start(ctx, Query{Map: name, Keys: slices.Clone(nested.Keys), Version: version,
-		Timeout: nested.Timeout})
-	defer end()
+	c.database.addQuery(Query{Map: name, Keys: slices.Clone(nested.Keys), Version: version, Timeout: nested.Timeout})
 	source, err := open[Value, anyMap](c, nested.Map)
 	if err != nil {
 		return nil, err

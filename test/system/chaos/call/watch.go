@@ -23,7 +23,7 @@ type Batch struct {
 // Resets changes whenever something happens to a process that makes all its watchers reread their maps.
 type Resets struct {
 	NodeID           string
-	Snapshots        int64 // see [Snapshots]
+	Snapshots        int64 // the snapshot transfers to the process that have ended
 	ClockCorrections int
 }
 

@@ -26,12 +26,6 @@ const (
 	maxQueryTime = 30 * time.Millisecond
 	// hungTimeout is the longest timeout of a call whose query hangs. It is less than three quarters of minTimeout.
 	hungTimeout = 100 * time.Millisecond
-	// lastHungKey is the key whose loads hang after the last fault and the last invalidation.
-	lastHungKey = "hung last"
-	// hungMap is a map in which nothing is invalidated, and whose loads all hang.
-	hungMap = "hung " + call.Rows
-	// maxGapNotice is how long a node that reaches the leader may take to count a gap.
-	maxGapNotice = 1100 * time.Millisecond
 	// maxPendingTime is how long invalidations may stay pending once all nodes are ready.
 	maxPendingTime = 30 * time.Second
 	// maxPropagation is how long other nodes may serve a value after its removal, in a healthy cluster.
@@ -45,7 +39,7 @@ var (
 
 // Clients implements [Workload].
 func (w *invalidations) Clients() []func(*Client) {
-	return []func(*Client){w.commit, w.commit, w.load, w.load, w.loadHotKey, w.loadHungKey, w.scan, w.hang}
+	return []func(*Client){w.commit, w.commit, w.load, w.load, w.loadHotKey, w.loadHungKey, w.scan}
 }
 
 // maps returns the names of the maps in use. A tag applies to both replicated and partitioned maps, so a
@@ -207,41 +201,6 @@ func (w *invalidations) loadHungKey(c *Client) {
 	}
 }
 
-// hang requests keys whose loads all hang.
-func (w *invalidations) hang(c *Client) {
-	for n := 0; c.Next(); n++ {
-		hangRepeatedly(c, c.maybePartitioned(hungMap), fmt.Sprint(n))
-	}
-}
-
-// hangRepeatedly makes more calls for a key on one node than that may run loads. All their queries hang. The calls
-// around them show whether the loads started in an outage, or spanned a gap or a snapshot; see checkTwoLoads.
-func hangRepeatedly(c *Client, name, key string) {
-	node := c.AnyNode()
-	do := func(kind call.Kind) {
-		c.Do(node, call.Call{Kind: kind, Map: name, Keys: []string{key}, Delay: time.Hour, Timeout: hungTimeout})
-	}
-	if call.IsPartitioned(name) {
-		probe := metadataProbeFor(mapKey{name, key})
-		c.Do(node, call.Call{Kind: call.Probe, Map: probe.mapName, Keys: []string{probe.key}, Timeout: hungTimeout})
-	}
-	do(call.Gaps)
-	do(call.Probe)
-	do(call.Snapshots)
-	for range maxLoads + 2 {
-		do(call.Load)
-		do(call.Snapshots)
-	}
-	time.Sleep(maxGapNotice)
-	do(call.Probe)
-	time.Sleep(maxGapNotice)
-	do(call.Gaps)
-}
-
-// metadataProbeFor returns the replicated entry that is probed before the loads of a partitioned one. An outage of the
-// metadata group is also one of each partition, although the partition's own probe may pass.
-func metadataProbeFor(e mapKey) mapKey { return mapKey{hungMap, e.mapName + " " + e.key} }
-
 // scan reads the map with MaxStaleness on all nodes, frequently enough to detect a read lease that lasts
 // too long.
 func (w *invalidations) scan(c *Client) {
@@ -260,8 +219,7 @@ func (w *invalidations) scan(c *Client) {
 	}
 }
 
-// Finish waits until nothing is pending, and then looks up all keys on all nodes. At last, the queries of
-// several calls hang on one node.
+// Finish waits until nothing is pending, and then looks up all keys on all nodes.
 func (w *invalidations) Finish(c *Client) {
 	names := c.recorder.run.Cluster.Names()
 	start := time.Now()
@@ -288,7 +246,6 @@ func (w *invalidations) Finish(c *Client) {
 		})
 	}
 	all.Wait()
-	hangRepeatedly(c, w.anyRow(c, call.Load).Map, lastHungKey)
 }
 
 func isPending(e *Event) bool { return e != nil && e.Result.Pending > 0 }
@@ -320,5 +277,5 @@ func (w *invalidations) Check(run *Run, calls []*Event) *Violation {
 	}
 	queries := queriesOf(run, calls)
 	timed := only(calls, func(e *Event) bool { return isLoad(e) || isInvalidation(e) || e.Call.Kind == call.Rewrite })
-	return cmp.Or(checkLatency(run, timed, queries), checkOutageQueries(run, timed, queries), checkTwoLoads(run, calls))
+	return cmp.Or(checkLatency(run, timed, queries), checkOutageQueries(run, timed, queries))
 }

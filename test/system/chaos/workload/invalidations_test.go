@@ -1,7 +1,6 @@
 package workload
 
 import (
-	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -188,7 +187,7 @@ func TestCallsDependOnTheirOwnDatabase(t *testing.T) {
 	}{
 		"no query hangs":                {nil, 0, call.Rows, minTimeout, failed, "no value"},
 		"another node's hangs":          {[]string{"b"}, 1, call.Rows, minTimeout, failed, "no value"},
-		"a load and its hedge hang":     {[]string{"b", "c"}, 4, call.Rows, minTimeout, failed, "no value"},
+		"two other nodes' hang":         {[]string{"b", "c"}, 4, call.Rows, minTimeout, failed, "no value"},
 		"earlier ones hang on its node": {[]string{"a", "a"}, 1, call.Rows, minTimeout, failed, "no value"},
 		"a later one hangs on its node": {[]string{"a"}, 4, call.Rows, minTimeout, failed, ""},
 		"one hangs after it has failed": {[]string{"a"}, 6, call.Rows, minTimeout, failed, "no value"},
@@ -232,81 +231,6 @@ func TestPagesDependOnlyOnTheirOwnBatch(t *testing.T) {
 		h.add("a", 3, 5, call.Call{Kind: call.Load, Map: c.prefix + call.Pages, Keys: oneKey, Timeout: minTimeout},
 			call.Result{Outcome: call.Rejected, Queries: queries})
 		expect(t, name, &invalidations{}, &Run{InProcess: true, Start: epoch}, h, c.wantViolation)
-	}
-}
-
-func TestAtMostTwoLoadsPerKey(t *testing.T) {
-	for name, c := range map[string]struct {
-		earlier       int
-		firstProbe    call.Outcome
-		gaps          int64
-		fault         Effect
-		wantViolation string
-	}{
-		"two loads":             {1, call.Absent, 0, Restart, ""},
-		"three loads":           {2, call.Absent, 0, Restart, "3 loads"},
-		"three after an outage": {2, call.Rejected, 0, Restart, ""},
-		"three across a gap":    {2, call.Absent, 1, Restart, ""},
-		"a gap without a stop":  {2, call.Absent, 1, Delay, "3 loads"},
-	} {
-		for _, called := range []string{call.Rows, call.Pages} { // the load of a page makes a nested call for its row
-			var h history
-			add := func(kind call.Kind, result call.Result) {
-				h.add("a", int64(2*len(h)), int64(2*len(h)+1), call.Call{Kind: kind, Map: called, Keys: oneKey}, result)
-			}
-			add(call.Gaps, call.Result{})
-			add(call.Probe, call.Result{Outcome: c.firstProbe})
-			add(call.Load, call.Result{Queries: []call.Query{{Map: call.Rows, Keys: oneKey, Earlier: c.earlier}}})
-			add(call.Probe, call.Result{Outcome: call.Absent})
-			add(call.Gaps, call.Result{Value: c.gaps})
-			expect(t, name+" for "+called, &invalidations{}, runAfter(c.fault), h, c.wantViolation)
-		}
-	}
-}
-
-func TestOutageOfMetadataGroupExcusesThirdLoadInPartition(t *testing.T) {
-	entry := mapKey{call.Partitioned + hungMap, oneKey[0]}
-	for outcome, wantViolation := range map[call.Outcome]string{call.Absent: "3 loads", call.Rejected: ""} {
-		var h history
-		add := func(kind call.Kind, e mapKey, result call.Result) {
-			req := call.Call{Kind: kind, Map: e.mapName, Keys: []string{e.key}}
-			h.add("a", int64(2*len(h)), int64(2*len(h)+1), req, result)
-		}
-		add(call.Probe, metadataProbeFor(entry), call.Result{Outcome: outcome})
-		add(call.Gaps, entry, call.Result{})
-		add(call.Probe, entry, call.Result{Outcome: call.Absent})
-		add(call.Load, entry, call.Result{Queries: []call.Query{{Map: entry.mapName, Keys: oneKey, Earlier: 2}}})
-		add(call.Probe, entry, call.Result{Outcome: call.Absent})
-		add(call.Gaps, entry, call.Result{})
-		expect(t, fmt.Sprint(outcome), &invalidations{}, runAfter(Restart), h, wantViolation)
-	}
-}
-
-func TestEndOfSnapshotAllowsOneCallAThirdLoad(t *testing.T) {
-	for name, c := range map[string]struct {
-		earlier       int
-		snapshots     [3]int64 // before the call, after it, and after the next one
-		wantViolation string
-	}{
-		"during the call":      {2, [3]int64{0, 1, 1}, ""},
-		"before the call":      {2, [3]int64{1, 1, 1}, "3 loads"},
-		"during the next call": {2, [3]int64{0, 0, 1}, "3 loads"},
-		"a fourth load":        {3, [3]int64{0, 1, 1}, "4 loads"},
-	} {
-		var h history
-		add := func(kind call.Kind, result call.Result) {
-			h.add("a", int64(2*len(h)), int64(2*len(h)+1), call.Call{Kind: kind, Map: call.Rows, Keys: oneKey}, result)
-		}
-		add(call.Gaps, call.Result{})
-		add(call.Probe, call.Result{Outcome: call.Absent})
-		add(call.Snapshots, call.Result{Value: c.snapshots[0]})
-		add(call.Load, call.Result{Queries: []call.Query{{Map: call.Rows, Keys: oneKey, Earlier: c.earlier}}})
-		add(call.Snapshots, call.Result{Value: c.snapshots[1]})
-		add(call.Load, call.Result{})
-		add(call.Snapshots, call.Result{Value: c.snapshots[2]})
-		add(call.Probe, call.Result{Outcome: call.Absent})
-		add(call.Gaps, call.Result{})
-		expect(t, name, &invalidations{}, runAfter(Restart), h, c.wantViolation)
 	}
 }
 

@@ -219,6 +219,11 @@ func wasSettled(run *Run, calls []*Event) bool {
 	return !call.IsPartitioned(leaders[0].Call.Map) || isUnchanged
 }
 
+// spansGap reports whether a process counted a gap between two calls of the kind Gaps, and a fault can explain it.
+func spansGap(run *Run, before, after *Event) bool {
+	return after.Result.Value > before.Result.Value && run.Faults.worstEffect(period{0, after.To}) >= Restart
+}
+
 // JudgedHedge counts the calls that checkHedge has seen wait for a hedge; see [Run.Judged].
 const JudgedHedge = "judged after waiting for a hedge"
 

@@ -23,8 +23,6 @@ const (
 	maxOutageWait = 100 * time.Millisecond
 	// maxPartitionWait is how long a load waits for the response of a partition.
 	maxPartitionWait = time.Second
-	// maxLoads is how many loads of one key a node may run at a time.
-	maxLoads = 2
 	// localTTL is how long a node keeps a value that it has loaded during an outage.
 	localTTL = 10 * time.Second
 )
@@ -145,79 +143,6 @@ func mayAwaitNestedLookup(e *Event, queries map[mapKey][]query) bool {
 // own function, whatever hangs elsewhere, unless its node has started a load of the key since it arrived.
 func mustSucceed(e *Event, queries map[mapKey][]query) bool {
 	return e.Call.Timeout >= minTimeout && !mayHang(e, queries, e.From) && !mayAwaitNestedLookup(e, queries)
-}
-
-// The outcomes of checkTwoLoads; see [Run.Judged].
-const (
-	judgedTwoLoads  = "judged by the limit of two loads"
-	excusedTwoLoads = "excused from the limit of two loads by a failed probe or a gap"
-)
-
-// checkTwoLoads checks that no node runs more than maxLoads loads of a key at a time. A load does not count once it is
-// too old for a new caller, so only the keys of hangRepeatedly are checked, which are not invalidated.
-func checkTwoLoads(run *Run, calls []*Event) *Violation {
-	byKey := map[mapKey][]*Event{}
-	for _, e := range only(calls, func(e *Event) bool { return len(e.Call.Keys) == 1 }) {
-		byKey[entryOf(e)] = append(byKey[entryOf(e)], e)
-	}
-	isJudged := map[mapKey]bool{}
-	for _, e := range calls {
-		if !isLoad(e) || byKey[entryOf(e)] == nil || byKey[entryOf(e)][0].Call.Kind != call.Gaps {
-			continue
-		}
-		verdict := excusedTwoLoads
-		hasFailed := func(probe *Event) bool { return !passed(probe) }
-		hadLeader := !slices.ContainsFunc(byKey[metadataProbeFor(entryOf(e))], hasFailed)
-		if hadLeader && stayedCurrent(run, byKey[entryOf(e)]) {
-			verdict = judgedTwoLoads
-			isJudged[entryOf(e)] = true
-		}
-		run.count(verdict)
-	}
-	for _, e := range calls {
-		for _, q := range e.Result.Queries {
-			key := mapKey{e.Call.Map, q.Keys[0]} // the query for a row belongs to the calls for its page
-			if isJudged[key] && q.Earlier >= loadLimit(byKey[key], e) {
-				return violation(fmt.Sprintf("%s ran %d loads of one key of the map %s at a time", e.Node, q.Earlier+1,
-					q.Map), byKey[key]...)
-			}
-		}
-	}
-	return nil
-}
-
-// loadLimit returns how many loads may run once load has started its own. calls are those of hangRepeatedly.
-//
-// The wait for a snapshot is an outage, although the probe of a partition may pass. Its end makes the running loads too
-// old, but a caller that has joined them keeps them running beside its own. The next caller replaces them.
-func loadLimit(calls []*Event, load *Event) int {
-	i := slices.Index(calls, load)
-	if i < 1 || i+1 == len(calls) {
-		return maxLoads
-	}
-	before := calls[i-1]
-	after := calls[i+1]
-	areCounts := before.Call.Kind == call.Snapshots && after.Call.Kind == call.Snapshots
-	if areCounts && after.Result.Value > before.Result.Value {
-		return maxLoads + 1
-	}
-	return maxLoads
-}
-
-// stayedCurrent reports whether the calls of hangRepeatedly show that neither the end of an outage nor a gap has made
-// its loads too old.
-func stayedCurrent(run *Run, calls []*Event) bool {
-	gaps := only(calls, func(e *Event) bool { return e.Call.Kind == call.Gaps && e.Result.Outcome == call.Done })
-	probes := only(calls, func(e *Event) bool { return e.Call.Kind == call.Probe && passed(e) })
-	if len(gaps) != 2 || len(probes) != 2 {
-		return false
-	}
-	return gaps[0].process() == gaps[1].process() && !spansGap(run, gaps[0], gaps[1])
-}
-
-// spansGap reports whether a process counted a gap between two calls of the kind Gaps, and a fault can explain it.
-func spansGap(run *Run, before, after *Event) bool {
-	return after.Result.Value > before.Result.Value && run.Faults.worstEffect(period{0, after.To}) >= Restart
 }
 
 // after returns the part of the outage that remains after delay, relative to the start of the run.

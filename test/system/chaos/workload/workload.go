@@ -141,7 +141,7 @@ func (e *Event) String() string {
 		fmt.Fprintf(&b, ": %s", e.Result.Error)
 	case e.Call.Kind == call.Probe || e.Call.Kind == call.Commit:
 		fmt.Fprintf(&b, " in cluster %s, %+v", e.cluster(), e.Result.Member)
-	case e.Call.Kind == call.Gaps || e.Call.Kind == call.Snapshots:
+	case e.Call.Kind == call.Gaps:
 		fmt.Fprintf(&b, " %d", e.Result.Value)
 	case e.Call.Kind == call.Watch:
 		fmt.Fprintf(&b, " %d batches, mirror %v", len(e.Result.Batches), e.Result.Values)
