@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"strings"
 	"testing"
 
@@ -33,14 +34,20 @@ func TestStaleValueChecksAreNotVacuous(t *testing.T) {
 	}
 }
 
-func TestHedgeCheckIsNotVacuous(t *testing.T) {
-	p := newPlan(1, []string{"loads"})
-	p.FaultFilter = "no fault" // after a fault, the first load may get no lease, and the second would not wait
-	r := simulateOnce(t, p)
-	if r.Violation != nil {
-		t.Fatalf("%s\n%s", r.Violation.Text, strings.Join(r.Violation.Calls, "\n"))
+func TestPatienceCheckIsNotVacuous(t *testing.T) {
+	judged := map[string]int{}
+	for seed := uint64(1); seed <= 4; seed++ {
+		p := newPlan(seed, []string{"loads"})
+		p.FaultFilter = "no fault" // after a fault, the first load may get no lease, and the second would not wait
+		r := simulateOnce(t, p)
+		if r.Violation != nil {
+			t.Fatalf("%s\n%s", r.Violation.Text, strings.Join(r.Violation.Calls, "\n"))
+		}
+		maps.Copy(judged, r.Judged)
 	}
-	if r.Judged[workload.JudgedHedge] == 0 {
-		t.Errorf("no call was %s: %v", workload.JudgedHedge, r.Judged)
+	for _, verdict := range []string{workload.JudgedHalfTime, workload.JudgedPatience} {
+		if judged[verdict] == 0 {
+			t.Errorf("no call was %s: %v", verdict, judged)
+		}
 	}
 }

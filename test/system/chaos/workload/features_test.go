@@ -174,8 +174,8 @@ func TestOneLoadPerCluster(t *testing.T) {
 		gaps := call.Call{Kind: call.Gaps, Map: onceMap}
 		h.add("a", 1, 2, inspect, isLeader)
 		h.add("a", 1, 2, gaps, call.Result{Value: 1}) // an earlier gap is no excuse
-		h.add("a", 3, 5, call.Call{Kind: call.Load, Map: onceMap}, call.Result{Loaded: true})
-		h.add("b", 4, 6, call.Call{Kind: call.Load, Map: onceMap}, call.Result{Loaded: c.twice})
+		h.add("a", 3, 5, call.Call{Kind: call.Load, Map: onceMap, Keys: oneKey}, call.Result{Loaded: true})
+		h.add("b", 4, 6, call.Call{Kind: call.Load, Map: onceMap, Keys: oneKey}, call.Result{Loaded: c.twice})
 		h.add(c.leader, 7, 8, inspect, isLeader)
 		h.add("a", 7, 8, gaps, call.Result{Value: 1 + c.gaps})
 		h.add("b", 9, 9+c.write, call.Call{Kind: call.Set, Map: onceMap}, call.Result{})
@@ -183,17 +183,25 @@ func TestOneLoadPerCluster(t *testing.T) {
 	}
 }
 
-func TestHungLoadGetsAHedge(t *testing.T) {
+func TestCallerGivesUpOnHungLoad(t *testing.T) {
 	for name, c := range map[string]struct {
-		took          int64
+		hasPracticed  bool
+		took          time.Duration
 		wantViolation string
 	}{
-		"before three quarters of the timeout": {7, ""},
-		"after three quarters":                 {8, "no hedge"},
+		"after half of its time":           {false, 5100 * time.Millisecond, ""},
+		"later":                            {false, 5101 * time.Millisecond, "over 5s"},
+		"once the load is unusually slow":  {true, 350 * time.Millisecond, ""},
+		"later, although its own are fast": {true, 351 * time.Millisecond, "over 250ms"},
 	} {
 		var h history
-		load := call.Call{Kind: call.Load, Map: hedgedMap, Keys: oneKey, Timeout: finalTimeout}
-		h.add("b", 1, 1+c.took, load, call.Result{Loaded: true})
+		load := call.Call{Kind: call.Load, Map: hungMap, Keys: []string{practiceKey}, Timeout: finalTimeout}
+		if c.hasPracticed {
+			h.add("b", 1, 2, load, call.Result{Loaded: true})
+		}
+		load.Keys = oneKey
+		e := h.add("b", 3, 4, load, call.Result{Loaded: true})
+		e.To = e.From + c.took
 		expect(t, name, &loads{}, &Run{}, h, c.wantViolation)
 	}
 }

@@ -24,7 +24,7 @@ type invalidations struct {
 const (
 	// maxQueryTime is the maximum duration of a query to a healthy database.
 	maxQueryTime = 30 * time.Millisecond
-	// hungTimeout is the longest timeout of a call whose query hangs. It is less than three quarters of minTimeout.
+	// hungTimeout is the longest timeout of a call whose query hangs.
 	hungTimeout = 100 * time.Millisecond
 	// maxPendingTime is how long invalidations may stay pending once all nodes are ready.
 	maxPendingTime = 30 * time.Second

@@ -16,18 +16,22 @@ import (
 // removes or sets entries, while others load them slowly, singly or in batches. One of the maps refreshes
 // its values. Each value is the time at which it was read from the database; see [call.DatabaseVersion].
 //
-// After the last fault of a simulated run, the workload also checks that a missing key causes only one load
-// in the whole cluster, even while many other keys are deleted, that a load that hangs gets a hedge, and that a
-// full cache still protects the database. That is not checked during faults or on a busy machine, where each node
-// may run its own load.
+// After the last fault of a simulated run, the workload also checks that a load of the usual duration runs only once
+// in the whole cluster, even while many other keys are deleted, that a load that hangs delays other nodes only for a
+// while, and that a full cache still protects the database. That is not checked during faults or on a busy machine,
+// where each node may run its own load.
 type loads struct{}
 
 const (
 	loadMap = "loads"
 	// onceMap holds onceKey, which all nodes miss at the same time.
 	onceMap, onceKey = "once", "0"
-	// hedgedMap holds one key, whose first load hangs.
-	hedgedMap = "hedged"
+	// hungMap holds hungKey, whose first load hangs.
+	hungMap, hungKey = "hung", "0"
+	// practiceKey starts the keys that show a node how long the loads of a map usually take.
+	practiceKey = "practice "
+	// minPatience is how long a node waits for another's load if its own take at most a quarter of that.
+	minPatience = 250 * time.Millisecond
 	// maxHealthyLatency is the write latency up to which the cluster is considered healthy enough to
 	// respond to all lease requests in time.
 	maxHealthyLatency = 100 * time.Millisecond
@@ -94,8 +98,8 @@ func (w *loads) Finish(c *Client) {
 	}
 }
 
-// missEverywhere makes all nodes miss the same key. Some loads take so long that their node must renew its
-// lease. Test writes before and after the loads show whether the cluster is healthy.
+// missEverywhere makes all nodes miss the same key, in some runs after each has loaded another. Some loads take so long
+// that their node must renew its lease. Test writes before and after the loads show whether the cluster is healthy.
 func (w *loads) missEverywhere(c *Client) {
 	names := c.recorder.run.Cluster.Names()
 	name := c.maybePartitioned(onceMap)
@@ -106,9 +110,12 @@ func (w *loads) missEverywhere(c *Client) {
 			c.Do(node, call.Call{Kind: call.Set, Map: name, Keys: []string{"probe"}, Timeout: finalTimeout})
 		}
 	}
-	probe()
 	slow := []time.Duration{0, 30 * time.Millisecond, 200 * time.Millisecond, 1200 * time.Millisecond}[c.IntN(4)]
 	load := call.Call{Kind: call.Load, Map: name, Keys: []string{onceKey}, Delay: slow, Timeout: finalTimeout}
+	if c.IntN(2) == 0 {
+		c.onAll(func(node string) { practice(c, node, load) })
+	}
+	probe()
 	var all sync.WaitGroup
 	for _, node := range slices.Concat(names, names) {
 		req := load
@@ -127,6 +134,14 @@ func (w *loads) missEverywhere(c *Client) {
 	probe()
 }
 
+// practice makes a load for a key that only the given node uses.
+func practice(c *Client, node string, load call.Call) {
+	load.Keys = []string{practiceKey + node}
+	c.Do(node, load)
+}
+
+func isPractice(e *Event) bool { return isLoad(e) && strings.HasPrefix(e.Call.Keys[0], practiceKey) }
+
 // deleteOthers deletes many keys other than the one being loaded. If the cache tracked deletions by hash,
 // one of them would collide with that key and discard its load.
 func deleteOthers(c *Client, name string) {
@@ -139,7 +154,7 @@ func deleteOthers(c *Client, name string) {
 	}
 }
 
-// missBehindHungLoad makes a node miss a key whose load hangs on another node.
+// missBehindHungLoad makes a node miss a key whose load hangs on another node, in some runs after it has loaded another.
 func missBehindHungLoad(c *Client) {
 	run := c.recorder.run
 	names := run.Cluster.Names()
@@ -147,21 +162,26 @@ func missBehindHungLoad(c *Client) {
 		return
 	}
 	first := int(run.Seed % uint64(len(names)))
-	req := call.Call{Kind: call.Load, Map: c.maybePartitioned(hedgedMap), Keys: []string{"0"}, Delay: time.Hour,
-		Timeout: hungTimeout}
-	c.Do(names[first], req)
-	req.Delay = maxQueryTime
-	req.Timeout = finalTimeout
-	c.Do(names[(first+1)%len(names)], req)
+	second := names[(first+1)%len(names)]
+	load := call.Call{Kind: call.Load, Map: c.maybePartitioned(hungMap), Keys: []string{hungKey}, Delay: maxQueryTime,
+		Timeout: finalTimeout}
+	if c.IntN(2) == 0 {
+		practice(c, second, load)
+	}
+	hung := load
+	hung.Delay = time.Hour
+	hung.Timeout = hungTimeout
+	c.Do(names[first], hung)
+	c.Do(second, load)
 }
 
 // Check implements [Workload].
 func (w *loads) Check(run *Run, calls []*Event) *Violation {
-	isOnce := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, onceMap) }
+	isOnce := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, onceMap) && !isPractice(e) }
 	isFull := func(e *Event) bool { return strings.HasSuffix(e.Call.Map, call.Evictable) || e.Call.Map == fillerMap }
 	others := slices.DeleteFunc(withoutInspections(calls), func(e *Event) bool { return isOnce(e) || isFull(e) })
 	return cmp.Or(checkNoStaleLoads(others), checkOneLoad(run, only(calls, isOnce)),
-		checkHedge(run, calls), checkFullCache(only(calls, isFull)))
+		checkPatience(run, calls), checkFullCache(only(calls, isFull)))
 }
 
 // only returns the calls for which keep returns true.
@@ -224,20 +244,32 @@ func spansGap(run *Run, before, after *Event) bool {
 	return after.Result.Value > before.Result.Value && run.Faults.worstEffect(period{0, after.To}) >= Restart
 }
 
-// JudgedHedge counts the calls that checkHedge has seen wait for a hedge; see [Run.Judged].
-const JudgedHedge = "judged after waiting for a hedge"
+// These count the calls that checkPatience has seen wait for a load that hangs; see [Run.Judged].
+const (
+	JudgedHalfTime = "judged after waiting for half of their time"
+	JudgedPatience = "judged after waiting for an unusually slow node"
+)
 
-// checkHedge checks that the second call of missBehindHungLoad got a hedge, which it requests at half of its time.
-// Without one, it would load after three quarters.
-func checkHedge(run *Run, calls []*Event) *Violation {
-	calls = only(calls, func(e *Event) bool { return strings.HasSuffix(e.Call.Map, hedgedMap) })
-	for _, e := range calls {
-		switch took := e.To - e.From; {
-		case took >= finalTimeout*3/4:
-			return violation("GetOrLoad got no hedge for a load that hangs on another node", calls...)
-		case took >= finalTimeout/2:
-			run.count(JudgedHedge)
-		}
+// checkPatience checks that the last call of missBehindHungLoad loaded for itself in time: after half of its timeout,
+// or after minPatience if its node knew how long a load takes.
+func checkPatience(run *Run, calls []*Event) *Violation {
+	calls = only(calls, func(e *Event) bool { return strings.HasSuffix(e.Call.Map, hungMap) })
+	if len(calls) == 0 {
+		return nil
+	}
+	wait := finalTimeout / 2
+	verdict := JudgedHalfTime
+	if isPractice(calls[0]) {
+		wait = minPatience
+		verdict = JudgedPatience
+	}
+	last := calls[len(calls)-1]
+	took := last.To - last.From
+	if took > wait+neededTime(last, run.RoundTrip) {
+		return violation(fmt.Sprintf("GetOrLoad waited over %v for a load that hangs on another node", wait), calls...)
+	}
+	if took >= wait {
+		run.count(verdict)
 	}
 	return nil
 }

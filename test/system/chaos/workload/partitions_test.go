@@ -98,8 +98,8 @@ func TestOneLoadPerPartition(t *testing.T) {
 		var h history
 		inspect := call.Call{Kind: call.Inspect, Map: name}
 		h.add("a", 1, 2, inspect, withPartitions(same, same))
-		h.add("a", 3, 4, call.Call{Kind: call.Load, Map: name}, call.Result{Loaded: true})
-		h.add("b", 5, 6, call.Call{Kind: call.Load, Map: name}, call.Result{Loaded: true})
+		h.add("a", 3, 4, call.Call{Kind: call.Load, Map: name, Keys: oneKey}, call.Result{Loaded: true})
+		h.add("b", 5, 6, call.Call{Kind: call.Load, Map: name, Keys: oneKey}, call.Result{Loaded: true})
 		h.add("a", 7, 8, inspect, c.after)
 		expect(t, text, &loads{}, &Run{}, h, c.wantViolation)
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// minTimeout is a timeout within which GetOrLoad must return a value, whatever the faults. Its last quarter
+	// minTimeout is a timeout within which GetOrLoad must return a value, whatever the faults. Its second half
 	// is longer than maxQueryTime.
 	minTimeout = 200 * time.Millisecond
 	// maxInvalidateLatency is the maximum duration of an Invalidate call.
@@ -23,8 +23,8 @@ const (
 	maxOutageWait = 100 * time.Millisecond
 	// maxPartitionWait is how long a load waits for the response of a partition.
 	maxPartitionWait = time.Second
-	// localTTL is how long a node keeps a value that it has loaded during an outage.
-	localTTL = 10 * time.Second
+	// localTTL is how long a node at least keeps a value that the cluster has not taken.
+	localTTL = 30 * time.Second
 )
 
 // query is a [call.Query] for one key.
@@ -139,8 +139,8 @@ func mayAwaitNestedLookup(e *Event, queries map[mapKey][]query) bool {
 	})
 }
 
-// mustSucceed reports whether a load must return a value. After three quarters of its timeout, a caller runs its
-// own function, whatever hangs elsewhere, unless its node has started a load of the key since it arrived.
+// mustSucceed reports whether a load must return a value. After half of its timeout, a caller runs its own
+// function, whatever hangs elsewhere, unless its node has started a load of the key since it arrived.
 func mustSucceed(e *Event, queries map[mapKey][]query) bool {
 	return e.Call.Timeout >= minTimeout && !mayHang(e, queries, e.From) && !mayAwaitNestedLookup(e, queries)
 }
