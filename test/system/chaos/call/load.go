@@ -23,7 +23,7 @@ type Query struct {
 	Keys    []string
 	Version int64         // the database version when the query started
 	Delay   time.Duration // how long the query takes
-	Timeout time.Duration // for a page: the timeout of the call whose function builds it
+	Timeout time.Duration // of the call whose function makes the query; 0 if that is nested
 }
 
 // Lookup is the result of a call that a load function makes to build pages.
@@ -38,17 +38,6 @@ type database struct {
 	mu         sync.Mutex
 	unreported map[string][]Query // queries that no Result has reported yet, by map name
 	lookups    []Lookup           // those that no Result has reported yet
-}
-
-// query records a query for keys of the named map, and returns after delay.
-func (d *database) query(ctx context.Context, name string, keys []string, delay time.Duration) error {
-	d.addQuery(Query{Map: name, Keys: slices.Clone(keys), Version: DatabaseVersion(), Delay: delay})
-	select {
-	case <-time.After(delay):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 func (d *database) addQuery(q Query) {
@@ -119,37 +108,49 @@ func getOrLoad(ctx context.Context, m anyMap, req *Call,
 
 // build is the load function of req.
 func (c *Caller) build(ctx context.Context, req *Call, keys []string) (map[string]Value, error) {
+	q := Query{Map: req.Map, Keys: slices.Clone(keys), Version: DatabaseVersion(), Timeout: req.Timeout}
+	if !NestsInCache(req.Map) {
+		q.Delay = req.Delay
+	}
+	c.database.addQuery(q)
 	if source, ok := SourceOf(req.Map); ok {
-		nested := &Call{Kind: req.Kind, Map: source, Keys: keys, Delay: req.Delay, RowVersion: req.RowVersion,
-			Timeout: req.Timeout}
+		nested := &Call{Kind: req.Kind, Map: source, Keys: keys, Delay: req.Delay, RowVersion: req.RowVersion}
 		return c.buildPages(ctx, req.Map, nested)
 	}
+	return readRows(ctx, req, keys)
+}
+
+// readRows returns the rows of keys as they are now, after req.Delay.
+func readRows(ctx context.Context, req *Call, keys []string) (map[string]Value, error) {
 	version := DatabaseVersion()
 	if req.RowVersion != nil {
 		version = req.RowVersion()
 	}
-	err := c.database.query(ctx, req.Map, keys, req.Delay)
 	values := map[string]Value{}
 	for _, key := range keys {
 		values[key] = Value{N: version, Padding: make([]byte, req.Size)}
 	}
-	return values, err
+	select {
+	case <-time.After(req.Delay):
+		return values, nil
+	case <-ctx.Done():
+		return values, ctx.Err()
+	}
 }
 
-// buildPages builds pages of the named map from an instant query, and from the result of a nested call. A page
-// has the older of their versions.
-//
-// In a partitioned map, a page has the version of its own query: partitions apply invalidations independently, so
-// it may be stored with an old row. The nested call is reported as a [Lookup], so that its result is still checked.
+// buildPages builds pages of the named map from an instant query, and from the result of a nested call, which it
+// reports as a [Lookup]. A page has the older of their versions.
 func (c *Caller) buildPages(ctx context.Context, name string, nested *Call) (map[string]Value, error) {
 	version := DatabaseVersion()
-	c.database.addQuery(Query{Map: name, Keys: slices.Clone(nested.Keys), Version: version, Timeout: nested.Timeout})
 	source, err := open[Value, anyMap](c, nested.Map)
 	if err != nil {
 		return nil, err
 	}
 	rows, err := getOrLoad(ctx, source, nested, func(ctx context.Context, keys []string) (map[string]Value, error) {
-		return c.build(ctx, nested, keys)
+		if NestsInCache(name) {
+			return c.build(ctx, nested, keys)
+		}
+		return readRows(ctx, nested, keys) // no other call can share this query, so it counts as that of the pages
 	})
 	if err != nil {
 		return nil, err
@@ -159,9 +160,6 @@ func (c *Caller) buildPages(ctx context.Context, name string, nested *Call) (map
 	for key, row := range rows {
 		lookup.Values[key] = row.N
 		pages[key] = Value{N: min(version, row.N)}
-		if IsPartitioned(name) {
-			pages[key] = Value{N: version}
-		}
 	}
 	c.database.addLookup(lookup)
 	return pages, nil

@@ -29,6 +29,8 @@ const (
 	RefreshedRows = "refreshed rows"
 	// Pages caches values that are built from the entry of [Rows] with the same key; see [SourceOf].
 	Pages = "pages"
+	// CrossedPages is Pages that are built from the other kind of map: replicated from partitioned, and vice versa.
+	CrossedPages = "crossed " + Pages
 	// Tagged is the name prefix of maps whose entries are tagged by [TagsOf]. In the name of a partitioned map,
 	// it comes after the prefix Partitioned.
 	Tagged = "tagged "
@@ -72,8 +74,22 @@ func CachesRows(name string) bool {
 
 // SourceOf returns the map that the load function of the named map reads, if that is a map of pages.
 func SourceOf(name string) (source string, ok bool) {
-	prefix, ok := strings.CutSuffix(name, Pages)
+	prefix, isCrossed := strings.CutSuffix(name, CrossedPages)
+	switch {
+	case isCrossed && IsPartitioned(name):
+		return strings.TrimPrefix(prefix, Partitioned) + Rows, true
+	case isCrossed:
+		return Partitioned + prefix + Rows, true
+	}
+	prefix, ok = strings.CutSuffix(name, Pages)
 	return prefix + Rows, ok
+}
+
+// NestsInCache reports whether the load function of the named map makes a call that uses the cache. That is so only if
+// both maps are replicated.
+func NestsInCache(name string) bool {
+	source, isPage := SourceOf(name)
+	return isPage && !IsPartitioned(name) && !IsPartitioned(source)
 }
 
 // TagsOf returns the tags of an entry of a map with the prefix [Tagged]. Except for a page, those are the rows

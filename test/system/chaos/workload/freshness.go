@@ -67,8 +67,12 @@ func (w *freshness) maps(c *Client) []string {
 	prefix := call.Lasting
 	names := []string{prefix + call.Rows, call.Tagged + prefix + call.Rows,
 		fmt.Sprint(prefix, cleared, c.IntN(clearedMaps), " ", call.Rows), prefix + call.RefreshedRows}
-	if r.IntN(4) == 0 {
+	hasPartitions := r.IntN(4) == 0
+	if hasPartitions {
 		names = append(names, withPrefix(call.Partitioned, names)...)
+	}
+	if hasPartitions && run.InProcess {
+		names = append(names, prefix+call.CrossedPages, call.Partitioned+prefix+call.CrossedPages)
 	}
 	if r.IntN(4) == 0 && run.InProcess {
 		names = append(names, prefix+call.Pages, call.Tagged+prefix+call.Pages, prefix+call.BoundedRows)

@@ -46,8 +46,10 @@ func (w *invalidations) Clients() []func(*Client) {
 // tagged run with partitions uses both.
 func (w *invalidations) maps(c *Client) []string {
 	switch {
+	case !w.tagged && c.usesPartitions():
+		return append(withPrefix(call.Partitioned, rowMaps), call.CrossedPages, call.Partitioned+call.CrossedPages)
 	case !w.tagged:
-		return withPrefix(c.maybePartitioned(""), rowMaps)
+		return rowMaps
 	case c.usesPartitions():
 		return taggedMaps
 	}

@@ -130,9 +130,9 @@ func TestTagOfAPageDoesNotExcuseItsRow(t *testing.T) {
 	expect(t, "a row that was invalidated by key", &invalidations{tagged: true}, &Run{}, h, "stale")
 }
 
-// Node a invalidates version 4 of a row until 2 s. A partitioned page is then built from that version.
+// Node a invalidates version 4 of a row until 2 s. A page is then built from that version.
 func TestNestedCallsSeeTheirNodesInvalidations(t *testing.T) {
-	const rows, pages = call.Partitioned + call.Rows, call.Partitioned + call.Pages
+	const rows, pages = call.Rows, call.Pages
 	for name, c := range map[string]struct {
 		node          string
 		at            time.Duration
@@ -218,9 +218,9 @@ func TestPagesDependOnlyOnTheirOwnBatch(t *testing.T) {
 	}{
 		"the row of another page in the batch hangs": {"", []string{"0", "1"}, 0, ""},
 		"the row of any other page hangs":            {"", oneKey, 0, "no value"},
-		"a patient caller waits for a partition":     {call.Partitioned, oneKey, 3 * time.Second, ""},
-		"its wait ends in time":                      {call.Partitioned, oneKey, 2 * time.Second, "no value"},
-		"a replicated map needs no such wait":        {"", oneKey, 3 * time.Second, "no value"},
+		"a patient caller's nested call waits":       {"", oneKey, 2 * time.Second, ""},
+		"its wait ends in time":                      {"", oneKey, time.Second, "no value"},
+		"a partitioned page waits for no row":        {call.Partitioned, []string{"0", "1"}, time.Minute, "no value"},
 	} {
 		const at = int64(4 * time.Second)
 		queries := []call.Query{

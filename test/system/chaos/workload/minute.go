@@ -32,7 +32,7 @@ const (
 // maxStaleTime returns how long after a commit a load from the named map may return the old value, if queries take
 // the given time.
 func maxStaleTime(name string, query time.Duration) time.Duration {
-	if _, isPage := call.SourceOf(name); isPage {
+	if call.NestsInCache(name) {
 		return 2 * (time.Minute + query)
 	}
 	if strings.HasSuffix(name, call.BoundedRows) {

@@ -105,11 +105,11 @@ func waitedInOutage(run *Run, e *Event) bool {
 func mayHang(e *Event, queries map[mapKey][]query, since time.Duration) bool {
 	isRelevant := func(q query) bool { return q.process == e.process() && since <= q.from && q.from <= e.To }
 	hangs := func(q query) bool { return isRelevant(q) && q.to-q.from > maxQueryTime && e.From <= q.to }
-	source, isPage := call.SourceOf(e.Call.Map)
+	source, _ := call.SourceOf(e.Call.Map)
 	var awaited []mapKey
 	for _, key := range e.Call.Keys {
 		awaited = append(awaited, mapKey{e.Call.Map, key})
-		if !isPage {
+		if !call.NestsInCache(e.Call.Map) {
 			continue
 		}
 		for _, q := range queries[mapKey{e.Call.Map, key}] {
@@ -122,17 +122,15 @@ func mayHang(e *Event, queries map[mapKey][]query, since time.Duration) bool {
 	return isLoad(e) && slices.ContainsFunc(awaited, hasHungQuery)
 }
 
-// mayAwaitNestedLookup reports whether a load of partitioned pages may have joined the load of a more patient caller,
-// which started after it arrived. A lookup that this load has begun keeps the time of that caller, of which it may take
-// a third.
-func mayAwaitNestedLookup(e *Event, queries map[mapKey][]query) bool {
-	_, isPage := call.SourceOf(e.Call.Map)
-	if !isPage || !call.IsPartitioned(e.Call.Map) || e.Result.Loaded {
+// mayAwaitNestedCall reports whether a load of pages may have joined the load of a more patient caller, which started
+// after it arrived. The nested call of that load has the time of that caller, of which it may wait for half.
+func mayAwaitNestedCall(e *Event, queries map[mapKey][]query) bool {
+	if !call.NestsInCache(e.Call.Map) || e.Result.Loaded {
 		return false
 	}
 	mayOutlast := func(q query) bool {
 		startedDuring := q.process == e.process() && e.From <= q.from && q.from <= e.To
-		return startedDuring && q.from+q.timeout/3+maxQueryTime >= e.To
+		return startedDuring && q.from+q.timeout/2+maxQueryTime >= e.To
 	}
 	return slices.ContainsFunc(e.Call.Keys, func(key string) bool {
 		return slices.ContainsFunc(queries[mapKey{e.Call.Map, key}], mayOutlast)
@@ -142,7 +140,7 @@ func mayAwaitNestedLookup(e *Event, queries map[mapKey][]query) bool {
 // mustSucceed reports whether a load must return a value. After half of its timeout, a caller runs its own
 // function, whatever hangs elsewhere, unless its node has started a load of the key since it arrived.
 func mustSucceed(e *Event, queries map[mapKey][]query) bool {
-	return e.Call.Timeout >= minTimeout && !mayHang(e, queries, e.From) && !mayAwaitNestedLookup(e, queries)
+	return e.Call.Timeout >= minTimeout && !mayHang(e, queries, e.From) && !mayAwaitNestedCall(e, queries)
 }
 
 // after returns the part of the outage that remains after delay, relative to the start of the run.
@@ -174,8 +172,8 @@ func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *V
 					limit++
 					return false
 				}
-				source, isPage := call.SourceOf(e.Call.Map)
-				readsMap := e.Call.Map == k.mapName || (isPage && source == k.mapName)
+				source, _ := call.SourceOf(e.Call.Map)
+				readsMap := e.Call.Map == k.mapName || (call.NestsInCache(e.Call.Map) && source == k.mapName)
 				return e.process() != k.process || !readsMap || !slices.Contains(e.Call.Keys, k.key)
 			})
 			limit += len(only(own, func(e *Event) bool { return e.Call.Delay > maxQueryTime }))

@@ -127,8 +127,8 @@ func (s *rowBounds) appliesTo(f lowerBound, e *Event) bool {
 	return f.cause.Call.Kind != call.InvalidateTags
 }
 
-// checkNestedLookups checks that a load function gets no row that its own node had invalidated. A partitioned page
-// does not reveal its row.
+// checkNestedLookups checks that a load function gets no row that its own node had invalidated. A page may hold such
+// a row until it is invalidated itself.
 func checkNestedLookups(run *Run, calls []*Event) *Violation {
 	own := map[processMapKey][]*Event{}
 	for _, e := range only(calls, func(e *Event) bool { return e.Result.Outcome == call.Done }) {
