@@ -53,6 +53,7 @@ const (
 	Probe          // a Read that also reports Result.Member
 	Commit         // changes a row of the database to the version Value; it only reports Result.Member
 	Gaps           // counts the invalidation gaps that the process has seen, in Result.Value
+	Prime          // makes enough instant loads of missing rows that the map's next loads usually take no lease
 )
 
 var kindNames = []string{
@@ -87,6 +88,7 @@ var kindNames = []string{
 	Probe:           "Probe",
 	Commit:          "Commit",
 	Gaps:            "Gaps",
+	Prime:           "Prime",
 }
 
 func (k Kind) String() string { return kindNames[k] }
@@ -346,6 +348,8 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 		return m.Clear(ctx)
 	case Load, LoadMany:
 		return c.load(ctx, m, req, res)
+	case Prime:
+		return prime(ctx, m)
 	case GetMany:
 		return getMany(ctx, m, req, res)
 	case Invalidate:

@@ -1,7 +1,10 @@
 package call
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -91,6 +94,24 @@ func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) err
 		res.Lookups = c.database.takeLookups()
 	}
 	return err
+}
+
+// prime makes as many loads as a node needs to consider those of a map quick. They cache nothing.
+func prime(ctx context.Context, m anyMap) error {
+	var failures [16]error
+	var loads sync.WaitGroup
+	for i := range failures {
+		loads.Go(func() {
+			_, err := m.GetOrLoad(ctx, fmt.Sprint("missing ", i), func(context.Context, string) (Value, error) {
+				return Value{}, imdgo.ErrNotFound
+			})
+			if !errors.Is(err, imdgo.ErrNotFound) {
+				failures[i] = err
+			}
+		})
+	}
+	loads.Wait()
+	return cmp.Or(failures[:]...)
 }
 
 // getOrLoad calls GetOrLoad or GetOrLoadMany, depending on req.Kind.

@@ -107,6 +107,7 @@ func (w *freshness) newKey() string {
 func (w *freshness) addRow(c *Client, loads *sync.WaitGroup) {
 	maps := w.maps(c)
 	entry := mapKey{maps[c.IntN(len(maps))], w.newKey()}
+	c.prime(entry.mapName)
 	req := w.loadOf(c, entry)
 	switch c.IntN(4) {
 	case 0:
@@ -126,7 +127,7 @@ func (w *freshness) addRow(c *Client, loads *sync.WaitGroup) {
 // loadOf returns a call that loads an entry with a fast query. Half of the rows return the same bytes until they
 // change, which lets imdgo revalidate entries. The others differ with each query.
 func (w *freshness) loadOf(c *Client, entry mapKey) call.Call {
-	req := call.Call{Kind: call.Load, Map: entry.mapName, Keys: []string{entry.key}, Delay: c.upTo(maxQueryTime),
+	req := call.Call{Kind: call.Load, Map: entry.mapName, Keys: []string{entry.key}, Delay: c.queryTime(),
 		Timeout: patientTimeout}
 	if c.IntN(4) == 0 {
 		req.Kind = call.LoadMany

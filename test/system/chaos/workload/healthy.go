@@ -41,7 +41,7 @@ func checkHealthyReads(run *Run, calls []*Event, p *probes) *Violation {
 			if e.Call.Map == commit.Call.Map && e.process() == commit.process() {
 				writes[entryOf(commit)] = e
 			}
-		case e.Call.Kind != call.Probe:
+		case e.Call.Kind != call.Probe && e.Call.Kind != call.Prime:
 			if v := checkHealthyRead(run, p, writes[entryOf(e)], e); v != nil {
 				return v
 			}

@@ -39,7 +39,8 @@ var (
 
 // Clients implements [Workload].
 func (w *invalidations) Clients() []func(*Client) {
-	return []func(*Client){w.commit, w.commit, w.load, w.load, w.loadHotKey, w.loadHungKey, w.scan}
+	prime := func(c *Client) { c.keepPriming(w.maps(c)) }
+	return []func(*Client){w.commit, w.commit, w.load, w.load, w.loadHotKey, w.loadHungKey, w.scan, prime}
 }
 
 // maps returns the names of the maps in use. A tag applies to both replicated and partitioned maps, so a
@@ -151,7 +152,7 @@ func (w *invalidations) load(c *Client) {
 	for c.Next() {
 		node := c.AnyNode()
 		req := w.anyRow(c, call.Load)
-		req.Delay = c.upTo(maxQueryTime)
+		req.Delay = c.queryTime()
 		if c.IntN(4) == 0 {
 			req.Kind = call.LoadMany
 			req.Keys = w.keys()[c.IntN(len(w.keys())):]
@@ -171,7 +172,7 @@ func (w *invalidations) loadHotKey(c *Client) {
 	for c.pause(c.upTo(400 * time.Millisecond)) {
 		node := c.AnyNode()
 		req := w.anyRow(c, call.Load)
-		req.Delay = c.upTo(maxQueryTime)
+		req.Delay = c.queryTime()
 		req.Timeout = minTimeout
 		var callers sync.WaitGroup
 		for range 16 {
@@ -193,7 +194,7 @@ func (w *invalidations) loadHungKey(c *Client) {
 		for range 1 + c.IntN(3) {
 			c.DoOnAny(req)
 		}
-		req.Delay = c.upTo(maxQueryTime)
+		req.Delay = c.queryTime()
 		req.Timeout = minTimeout << c.IntN(4)
 		if c.IntN(2) == 0 {
 			req.Kind = call.LoadMany

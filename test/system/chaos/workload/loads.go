@@ -13,7 +13,7 @@ import (
 )
 
 // loads checks that a value that was loaded before a removal or write is not stored after it. One client
-// removes or sets entries, while others load them slowly, singly or in batches. One of the maps refreshes
+// removes or sets entries, while others load them, singly or in batches. One of the maps refreshes
 // its values. Each value is the time at which it was read from the database; see [call.DatabaseVersion].
 //
 // After the last fault of a simulated run, the workload also checks that a load of the usual duration runs only once
@@ -40,16 +40,20 @@ const (
 	otherKeys, deleteBatch = 20_000, 2_000
 )
 
-var loadKeys = []string{"0", "1"}
+var (
+	loadMaps = []string{loadMap, call.Refreshed}
+	loadKeys = []string{"0", "1"}
+)
 
 // Clients implements [Workload].
 func (w *loads) Clients() []func(*Client) {
-	return []func(*Client){w.change, w.load, w.load, w.load, w.read}
+	prime := func(c *Client) { c.keepPriming(withPrefix(c.maybePartitioned(""), loadMaps)) }
+	return []func(*Client){w.change, w.load, w.load, w.load, w.read, prime}
 }
 
 // anyKey returns a call with a random key of a random map.
 func (w *loads) anyKey(c *Client, kind call.Kind) call.Call {
-	name := []string{loadMap, call.Refreshed}[c.IntN(2)]
+	name := loadMaps[c.IntN(len(loadMaps))]
 	return call.Call{Kind: kind, Map: c.maybePartitioned(name), Keys: []string{loadKeys[c.IntN(len(loadKeys))]}}
 }
 
@@ -64,7 +68,7 @@ func (w *loads) change(c *Client) {
 func (w *loads) load(c *Client) {
 	for c.Next() {
 		req := w.anyKey(c, call.Load)
-		req.Delay = c.upTo(30 * time.Millisecond)
+		req.Delay = c.queryTime()
 		if c.IntN(4) == 0 {
 			req.Kind = call.LoadMany
 			req.Keys = loadKeys
@@ -83,7 +87,7 @@ func (w *loads) read(c *Client) {
 
 // Finish implements [Workload].
 func (w *loads) Finish(c *Client) {
-	for _, name := range []string{loadMap, call.Refreshed} {
+	for _, name := range loadMaps {
 		for _, key := range loadKeys {
 			c.DoOnAny(call.Call{Kind: call.Read, Map: c.maybePartitioned(name), Keys: []string{key},
 				Consistency: linearizable, Timeout: finalTimeout})
