@@ -20,8 +20,8 @@ import (
 
 var functions = flag.Int("functions", 0, "the number of functions to test per package; 0 skips the test")
 
-// unreachable lists the packages that a service uses only in New, or that only cmd/imdgo uses.
-var unreachable = []string{"internal/config/memlimit", "internal/manage/openapi"}
+// unreachable lists the packages that a service uses only in New, or that only cmd/imdgo or an operator uses.
+var unreachable = []string{"internal/config/memlimit", "internal/manage/openapi", "internal/membership/operator"}
 
 // root is the directory of the instrumented module.
 const root = "../../../.."
