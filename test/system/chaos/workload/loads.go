@@ -107,11 +107,14 @@ func (w *loads) Finish(c *Client) {
 func (w *loads) missEverywhere(c *Client) {
 	names := c.recorder.run.Cluster.Names()
 	name := c.maybePartitioned(onceMap)
+	probes := 0
 	probe := func() {
 		for _, node := range names {
 			c.Do(node, call.Call{Kind: call.Inspect, Map: name})
 			c.Do(node, call.Call{Kind: call.Gaps, Map: name})
-			c.Do(node, call.Call{Kind: call.Set, Map: name, Keys: []string{"probe"}, Timeout: finalTimeout})
+			probes++ // a new entry of the same size fails in a full cache, where each node loads for itself
+			c.Do(node, call.Call{Kind: call.Set, Map: name, Keys: []string{fmt.Sprint("probe ", probes)},
+				Value: call.DatabaseVersion(), Timeout: finalTimeout})
 		}
 	}
 	slow := []time.Duration{0, 30 * time.Millisecond, 200 * time.Millisecond, 1200 * time.Millisecond}[c.IntN(4)]
@@ -158,7 +161,7 @@ func deleteOthers(c *Client, name string) {
 	}
 }
 
-// missBehindHungLoad makes a node miss a key whose load hangs on another node, in some runs after it has loaded another.
+// missBehindHungLoad makes a node miss a key whose load hangs on another node, in some runs after a practice load.
 func missBehindHungLoad(c *Client) {
 	run := c.recorder.run
 	names := run.Cluster.Names()
