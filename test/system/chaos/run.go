@@ -183,6 +183,7 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 	r.Violation = awaitReady(c)
 	if r.Violation == nil {
 		injector.AwaitRemoval()
+		injector.AwaitBacklog()
 		run.Faults.Recovered(time.Now())
 		if inProcess {
 			time.Sleep(faultFreeTime)

@@ -16,6 +16,8 @@ const (
 	// overload is how many times as fast as they can be replicated the values are loaded.
 	overload       = 3
 	burstValueSize = 8 << 10
+	// maxBacklogTime is how long a loaded value may wait for its store.
+	maxBacklogTime = 15 * time.Second
 	// burstProbes is the map of the keys that are invalidated during a burst.
 	burstProbes = "burst probes"
 )
@@ -83,8 +85,12 @@ func (in *Injector) startMisses(bytesPerSecond int) (stop func()) {
 	return func() {
 		stopStarting()
 		calls.Wait()
+		in.backlogEnd = time.Now().Add(maxBacklogTime)
 	}
 }
+
+// AwaitBacklog waits until the values of all bursts have been stored or skipped. Until then, they fill the links.
+func (in *Injector) AwaitBacklog() { time.Sleep(time.Until(in.backlogEnd)) }
 
 // checkInvalidation invalidates a key on any node, and looks it up on all of them after maxInvalidationDelay.
 func (in *Injector) checkInvalidation(key string) {

@@ -52,6 +52,7 @@ type Injector struct {
 	noActiveFault      bool            // no other fault is active
 	hadGrayFailure     bool            // a gray failure has occurred in this run
 	bursts             int             // the number of bursts of misses in this run
+	backlogEnd         time.Time       // see AwaitBacklog
 	hadLaggingTransfer bool            // transferToLaggingVoter has run
 	userSelected       bool            // the user selected the faults; see Only
 	failure            string          // the first violation that a fault observed; empty if none
