@@ -156,3 +156,20 @@ func TestCloseFailsCallersAndCancelsLoads(t *testing.T) {
 		atMost(f, "another node's call", other.want(100).took, time.Second)
 	})
 }
+
+// The patient caller gives up on another node after a second, and then waits 100 ms for a leader that does not respond.
+func TestLateCallerDoesNotWaitForTheLeaseOfAMorePatientOne(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.open()
+		f.start(maps[2], 1, returning(7, 2*time.Second))
+		time.Sleep(slow)
+		db := newDatabase(quick)
+		patient := f.startWithin(2*time.Second, maps[1], 1, db.load)
+		time.Sleep(time.Second - ms)
+		f.cluster.Isolate(f.nodes[1].Name)
+		defer f.cluster.Heal()
+		time.Sleep(2 * ms)
+		f.startWithin(60*ms, maps[1], 1, db.load).want(100).after(40*ms+quick, 0)
+		patient.want(100)
+	})
+}

@@ -55,7 +55,8 @@ func (w *waiter) reliesOn(fl *flight) bool {
 	case fl.stamp == nil && f.owner == nil: // a refresh waits longer for its lease than a caller may
 		return false
 	case fl.stamp == nil: // it asks for the lease, or waits for another node
-		return !r.isLate || f.mustLoad
+		startsInTime := f.mustLoad && f.timeout <= r.deadline.Sub(r.halfTime)/2 // its caller may be more patient
+		return !r.isLate || startsInTime
 	case r.precedes(fl) && !f.isFinished: // otherwise it has passed on its result before w joined
 		return true
 	}
