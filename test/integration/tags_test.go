@@ -340,7 +340,8 @@ func (v *slowlyDecoded) UnmarshalBinary(b []byte) error {
 	return nil
 }
 
-// n2 finds the value that n1 has loaded. While n2 decodes it, n3 invalidates it, and another caller arrives.
+// n2 finds the value that n1 has loaded and decoded after 1.1 s. While n2 decodes it, n3 invalidates it, and another
+// caller arrives.
 func TestCallerAfterTheInvalidationDoesNotShareAnEarlierLookup(t *testing.T) {
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
@@ -357,10 +358,10 @@ func TestCallerAfterTheInvalidationDoesNotShareAnEarlierLookup(t *testing.T) {
 				}))
 			}
 		}
-		wantResults(t, staggered(get("n1", 0, 1), get("n2", 0, 1), func() string {
-			time.Sleep(300 * time.Millisecond)
+		wantResults(t, staggered(get("n1", 0, 1), get("n2", time.Millisecond, 1), func() string {
+			time.Sleep(1300 * time.Millisecond)
 			return result(s.Node("n3").Cache.InvalidateTags(ctx, "tea"))
-		}, get("n2", 600*time.Millisecond, 2)), "{1} <nil>; {1} <nil>; <nil>; {2} <nil>")
+		}, get("n2", 1600*time.Millisecond, 2)), "{1} <nil>; {1} <nil>; <nil>; {2} <nil>")
 	})
 }
 
