@@ -41,26 +41,38 @@ func (g *Group) poll(r *request, waiters []*waiter) (answered, looking []*waiter
 	return answered, looking, r.aborted
 }
 
-// reliesOn reports whether fl spares w a flight of its own. The caller holds Group.mu.
+// reliesOn reports whether fl spares w a flight of its own. Until half of its time has passed, a caller waits for any
+// flight that may yield a value. Afterwards it waits only for a load whose result it will receive. The caller holds
+// Group.mu.
 func (w *waiter) reliesOn(fl *flight) bool {
 	r := w.request
 	f := fl.fetch
-	switch {
-	case f.signature != r.signature || f.isAbandoned || fl.isSlow:
+	if !w.hasUseFor(fl) {
 		return false
-	case w.isAlone && f.owner != r:
-		return false
-	case w.hasRefused && !r.acceptsErrorsOf(f): // a series of such loads would starve it
-		return false
-	case fl.stamp == nil && f.owner == nil: // a refresh waits longer for its lease than a caller may
-		return false
-	case fl.stamp == nil: // it asks for the lease, or waits for another node
+	}
+	if fl.stamp == nil { // it asks for the lease, or waits for another node
 		startsInTime := f.mustLoad && f.timeout <= r.deadline.Sub(r.halfTime)/2 // its caller may be more patient
 		return !r.isLate || startsInTime
-	case r.precedes(fl) && !f.isFinished: // otherwise it has passed on its result before w joined
-		return true
 	}
-	return !r.isLate && !fl.isFutile.Load()
+	willAnswer := r.precedes(fl) && !f.isFinished // otherwise it has passed on its result before w joined
+	return willAnswer || (!r.isLate && !fl.isFutile.Load())
+}
+
+// hasUseFor reports whether w could wait for fl, if it had the time. The caller holds Group.mu.
+func (w *waiter) hasUseFor(fl *flight) bool {
+	r := w.request
+	f := fl.fetch
+	switch {
+	case f.signature != r.signature, f.isAbandoned, fl.isSlow:
+		return false
+	case f.owner == nil && fl.stamp == nil: // a refresh waits longer for its lease than a caller may
+		return false
+	case w.isAlone:
+		return f.owner == r
+	case w.hasRefused: // a series of such loads would starve it
+		return r.acceptsErrorsOf(f)
+	}
+	return true
 }
 
 // precedes reports whether r arrived before the load of fl started. Only then is the result known to reflect every
