@@ -156,3 +156,19 @@ func TestCycleOfLoadsEnds(t *testing.T) {
 		})
 	}
 }
+
+// The loads of a page and of its row both hang on this node, and the leader is distant. The caller waits half of its
+// time for the first, and half of the rest for the second. Two lease requests would take the time of its query.
+func TestLateCallerDoesNotWaitForALease(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		pages := f.replicated(1, "pages")
+		rows := f.replicated(1, "rows")
+		pageFrom := func(row loadFunc) loadFunc {
+			return func(ctx context.Context, key int) (int, error) { return rows.GetOrLoad(ctx, key, row) }
+		}
+		f.startWithin(time.Second, pages, 1, pageFrom(returning(1, time.Hour)))
+		time.Sleep(settle)
+		f.cluster.Delay(f.nodes[0].Name, f.nodes[1].Name, 15*ms)
+		f.startWithin(200*ms, pages, 1, pageFrom(returning(2, 25*ms))).want(2).after(175*ms, 0)
+	})
+}

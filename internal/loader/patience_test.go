@@ -157,19 +157,19 @@ func TestCloseFailsCallersAndCancelsLoads(t *testing.T) {
 	})
 }
 
-// The patient caller gives up on another node after a second, and then waits 100 ms for a leader that does not respond.
+// The patient caller gives up on another node after 250 ms, and then waits 100 ms for a leader that does not respond.
 func TestLateCallerDoesNotWaitForTheLeaseOfAMorePatientOne(t *testing.T) {
 	run(t, 3, func(f *fixture) {
-		maps := f.open()
+		maps := f.warm(slow)
 		f.start(maps[2], 1, returning(7, 2*time.Second))
 		time.Sleep(slow)
 		db := newDatabase(quick)
 		patient := f.startWithin(2*time.Second, maps[1], 1, db.load)
-		time.Sleep(time.Second - ms)
+		time.Sleep(249 * ms)
 		f.cluster.Isolate(f.nodes[1].Name)
 		defer f.cluster.Heal()
-		time.Sleep(2 * ms)
-		f.startWithin(60*ms, maps[1], 1, db.load).want(100).after(40*ms+quick, 0)
+		time.Sleep(3 * ms)
+		f.startWithin(60*ms, maps[1], 1, db.load).want(100).after(30*ms+quick, 0)
 		patient.want(100)
 	})
 }

@@ -81,7 +81,11 @@ func (r *request) precedes(fl *flight) bool { return r.sequence < fl.stamp.Seque
 
 // startFetch starts a fetch of the waiters' keys with the function of r. The caller holds mu.
 func (g *Group) startFetch(r *request, waiters []*waiter) {
-	f := r.newFetch(r.timeout())
+	timeout := r.timeout()
+	if r.isLate && r.IsReplicated() { // it would load in any case; only a partition needs its leader's version
+		timeout = 0
+	}
+	f := r.newFetch(timeout)
 	f.owner = r
 	f.scope.caller = &r.timing
 	f.mustLoad = r.isLate
