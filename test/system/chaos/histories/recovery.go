@@ -20,10 +20,14 @@ func (w *world) recordRecovery(lastEvent time.Time) {
 	for _, s := range w.services {
 		latest = max(latest, s.recoveredAt(since))
 	}
-	if since < latest && latest != forever { // without a running node, no write has shown anything
+	if hasRecovered(since, latest, time.Since(w.start)) {
 		w.faults.Recovered(w.start.Add(latest))
 	}
 }
+
+// hasRecovered reports whether a recovery at the given time follows its event, and has happened by now. Without a
+// running node, no write has shown anything. A recovery in the future would also end the faults of the next events.
+func hasRecovered(event, at, now time.Duration) bool { return event < at && at <= now }
 
 // recoveredAt returns the time by which one cluster had accepted a write on each running node, or forever. Only the
 // writes after since count.

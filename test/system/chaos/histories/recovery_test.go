@@ -54,3 +54,11 @@ func TestFaultsThatOutlastTheirEvent(t *testing.T) {
 		t.Errorf("two processes have one name: recovered at %v", got)
 	}
 }
+
+// Two members go down at 10 s, and the next event follows before a partition has stopped waiting for them.
+func TestRecoveryDoesNotCountBeforeItHappens(t *testing.T) {
+	const event, at = 10 * sec, 10*sec + replicaWait
+	if hasRecovered(event, at, at-sec) || !hasRecovered(event, at, at) {
+		t.Error("a recovery must count from its time on")
+	}
+}
