@@ -147,7 +147,8 @@ func TestCloseFailsCallersAndCancelsLoads(t *testing.T) {
 		calls := []*call{f.start(maps[1], 2, db.load), f.start(maps[1], 3, db.load), f.start(maps[1], 3, db.load)}
 		time.Sleep(slow)
 		calls = append(calls, f.start(maps[1], 3, db.load))
-		other := f.start(maps[2], 3, returning(100, 0))
+		// This query outlasts Close. Its value could otherwise serve the last call.
+		other := f.start(maps[2], 3, returning(100, 200*ms))
 		f.cluster.Stop(f.nodes[1].Name)
 		for _, c := range calls {
 			atMost(f, "a call during Close", c.wantErr(imdgo.ErrClosed).took, time.Second)
