@@ -258,7 +258,7 @@ func (m MaxEntries) applyMap(s *kv.MapOptions) error {
 }
 
 // MaxBytes is a [MapOption] that limits the total size of a map's entries, in bytes. An entry counts as its
-// key, its encoded value, its tags, and an overhead that docs/limits.md gives. The limit must hold at least
+// key, its encoded value, its tags, and an overhead that docs/design/limits.md gives. The limit must hold at least
 // an empty entry; MaxBytes(math.MaxInt64) means no limit.
 //
 // MaxBytes works like [MaxEntries]. A map stays within both limits, and within the memory budget.

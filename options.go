@@ -184,7 +184,7 @@ func WithMaxValueSize(bytes int) Option {
 //
 // New verifies the whole directory. If it is corrupt, belongs to another address, or needs a newer release, the error
 // says what to do. A node whose directory you remove rejoins, and receives all entries from the cluster. A running
-// node stops if it detects corruption; docs/limits.md has the details.
+// node stops if it detects corruption; docs/design/limits.md has the details.
 //
 // Never restore a backup of the directory while other nodes are running. The cluster could lose acknowledged
 // writes, and imdgo cannot detect that.

@@ -70,7 +70,7 @@ func TestEveryMethodHasAnExample(t *testing.T) {
 }
 
 // TestDocCommentsAreShort checks the comments of the exported declarations of all public packages, including the
-// modules in contrib. Details that do not fit belong in docs/limits.md.
+// modules in contrib. Details that do not fit belong in docs/design/limits.md.
 func TestDocCommentsAreShort(t *testing.T) {
 	const maxLines = 25
 	files, _ := filepath.Glob(filepath.Join(root, "contrib/*/*.go")) // the pattern is valid

@@ -20,7 +20,7 @@ import (
 
 const (
 	evidenceFile = "EVIDENCE.json" // the recorded results, from which the pages below are generated
-	evidencePage = "../../../docs/evidence.md"
+	evidencePage = "../../../docs/design/evidence.md"
 	searchesPage = "SEARCHES.md"
 	bugsPage     = "bugs/README.md"
 )
@@ -160,8 +160,8 @@ func record(o options, t *totals, took time.Duration, commit string) error {
 // summaryFormat is the generated part of evidencePage.
 const summaryFormat = `# Fault injection results
 
-A [harness](../test/system/chaos) injects crashes, network partitions, clock jumps and disk failures into
-clusters under load, and checks every response against the [guarantees](guarantees.md). This page shows its
+A [harness](../../test/system/chaos) injects crashes, network partitions, clock jumps and disk failures into
+clusters under load, and checks every response against the [guarantees](../guarantees.md). This page shows its
 latest results. Each names the last commit that changed imdgo itself, and is evidence only for that code.
 
     go -C test/system/chaos run . -for 10m   # search for a violation
@@ -174,14 +174,14 @@ in which members join, leave and move, and the cluster must recover without an o
 processes with separate network stacks.
 
 %s
-[SEARCHES.md](../test/system/chaos/SEARCHES.md) counts each kind of fault, and lists the searches of earlier commits
+[SEARCHES.md](../../test/system/chaos/SEARCHES.md) counts each kind of fault, and lists the searches of earlier commits
 with the violations that they found. A violation that is traced to imdgo gets a fix and a regression test,
 or a documented exception.
 
 ## Planted bugs
 
 To test the harness itself, known bugs are patched into imdgo. At %s, it detected
-[%d of %d](../test/system/chaos/bugs/README.md). Many of these searches used selected seeds, workloads or faults,
+[%d of %d](../../test/system/chaos/bugs/README.md). Many of these searches used selected seeds, workloads or faults,
 so they do not show how quickly a random search would succeed.
 `
 
@@ -227,7 +227,7 @@ func searchTable(searches []searchResult) string {
 const searchesFormat = `# Searches
 
 The harness generates this page from [EVIDENCE.json](EVIDENCE.json), which also lists the seeds and violations.
-[docs/evidence.md](../../../docs/evidence.md) shows the current results.
+[docs/design/evidence.md](../../../docs/design/evidence.md) shows the current results.
 
 ## Faults in the latest searches
 

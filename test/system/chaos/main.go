@@ -36,7 +36,7 @@
 //   - A planted bug: add a patch to bugs/bugs.txt. Each checker needs at least one bug that it finds.
 //
 // With -record, the results are written to EVIDENCE.json, from which SEARCHES.md, bugs/README.md and
-// docs/evidence.md are generated. Results for the same commit accumulate, and
+// docs/design/evidence.md are generated. Results for the same commit accumulate, and
 // an interrupted search for planted bugs resumes where it stopped.
 package main
 

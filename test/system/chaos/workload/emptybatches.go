@@ -18,7 +18,7 @@ const (
 // maxResetDelay is how long after its empty batch a reset may be counted.
 const maxResetDelay = 100 * time.Millisecond
 
-// checkEmptyBatches checks that each empty batch but a watcher's first has one of the causes in docs/limits.md.
+// checkEmptyBatches checks that each empty batch but a watcher's first has one of the causes in docs/design/limits.md.
 func (f *watchFacts) checkEmptyBatches(run *Run, segments []*segment, calls []*Event) *Violation {
 	for _, s := range segments {
 		if s.previous == nil {
