@@ -32,38 +32,10 @@ func Listen(c *Config) (node.Config, error) {
 		c.Logger.Warn("starting a single-node cluster because the seed list is empty: check WithMembers", "event",
 			"seeds_empty")
 	}
-	cfg := node.Config{
-		Settings: membership.Settings{
-			Members:         c.Members,
-			HasSeeds:        len(c.Members) > 0,
-			BootstrapQuorum: c.Membership.BootstrapQuorum,
-			MaxVoters:       c.Membership.MaxVoters,
-			DeadTimeout:     c.Membership.deadTimeout(c.DataDir != ""),
-			Release:         Release(),
-		},
-		ClusterName: c.Cluster,
-		Clock:       c.Clock,
-		Timeout:     c.Timeout,
-		Budget:      memory.NewBudget(budget.total, c.DataDir != ""),
-		ReadBudget:  budget.read,
-		Partitions:  c.Partitions,
-		DataDir:     c.DataDir,
-		Logger:      c.Logger,
-		Network:     transport.Network(transport.TCP{}),
-	}
-	host := discovery.System(cmp.Or[discovery.Resolver](c.Resolver, net.DefaultResolver))
-	if c.Network != nil { // a custom network's host names are unknown to the system resolver
-		cfg.Network = c.Network
-		host = discovery.Host{Resolver: c.Resolver}
-	}
-	if c.Resolver != nil {
-		cfg.Network = transport.ResolvingNetwork{Network: cfg.Network, Lookup: host.Resolve}
-	}
-	cfg.Seeds = discovery.NewSeeds(host, c.Members)
-	if t := c.Security.tls; t != nil {
-		t.ServerName = cfg.Seeds.ServerName
-		cfg.TLS = t
-	}
+	cfg, host := c.nodeConfig()
+	cfg.Budget = memory.NewBudget(budget.total, c.DataDir != "")
+	cfg.ReadBudget = budget.read
+	cfg.DataDir = c.DataDir
 	if len(c.Members) == 0 && c.Bind == "" && c.Advertise == "" {
 		cfg.Name = datadir.NoPort
 		return cfg, nil
@@ -89,4 +61,38 @@ func Listen(c *Config) (node.Config, error) {
 		cfg.Seeds = discovery.NewSeeds(host, cfg.Members)
 	}
 	return cfg, nil
+}
+
+// nodeConfig returns the configuration of a node without a port, a memory budget or a data directory.
+func (c *Config) nodeConfig() (node.Config, discovery.Host) {
+	cfg := node.Config{
+		Settings: membership.Settings{
+			Members:         c.Members,
+			HasSeeds:        len(c.Members) > 0,
+			BootstrapQuorum: c.Membership.BootstrapQuorum,
+			MaxVoters:       c.Membership.MaxVoters,
+			DeadTimeout:     c.Membership.deadTimeout(c.DataDir != ""),
+			Release:         Release(),
+		},
+		ClusterName: c.Cluster,
+		Clock:       c.Clock,
+		Timeout:     c.Timeout,
+		Partitions:  c.Partitions,
+		Logger:      c.Logger,
+		Network:     transport.Network(transport.TCP{}),
+	}
+	host := discovery.System(cmp.Or[discovery.Resolver](c.Resolver, net.DefaultResolver))
+	if c.Network != nil { // a custom network's host names are unknown to the system resolver
+		cfg.Network = c.Network
+		host = discovery.Host{Resolver: c.Resolver}
+	}
+	if c.Resolver != nil {
+		cfg.Network = transport.ResolvingNetwork{Network: cfg.Network, Lookup: host.Resolve}
+	}
+	cfg.Seeds = discovery.NewSeeds(host, c.Members)
+	if t := c.Security.tls; t != nil {
+		t.ServerName = cfg.Seeds.ServerName
+		cfg.TLS = t
+	}
+	return cfg, host
 }

@@ -38,8 +38,13 @@ func (n *Node) awaitFailure(ctx context.Context) {
 		return
 	case <-n.failure.Done():
 	}
-	err := n.Failure()
 	defer logFailure(n.cfg.Logger, context.Cause(n.failure))
+	n.rejectCalls()
+}
+
+// rejectCalls makes all pending and future calls return the node's failure.
+func (n *Node) rejectCalls() {
+	err := n.Failure()
 	unknownOutcomeErr := fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, err)
 	n.metadata.Writes.Close(err, unknownOutcomeErr)
 	n.partitions.Close(err, unknownOutcomeErr)
