@@ -91,6 +91,7 @@ linters:
             - pkg: github.com/inelpandzic/imdgo/internal/kv/invalidation
             - pkg: github.com/inelpandzic/imdgo/internal/kv/local
             - pkg: github.com/inelpandzic/imdgo/internal/kv/registry
+            - pkg: github.com/inelpandzic/imdgo/internal/relay
         config:
           files: [*engine, "!**/{manage,status,loader,kv}/*"]
           deny: [pkg: github.com/inelpandzic/imdgo/internal/config$]
@@ -149,7 +150,7 @@ linters:
 
         # All other packages are leaves. They import only errs, wait and the base, which imports no other package here.
         leaves:
-          files: [*engine, *maps, *cluster, *raft, "!**/{fsm,memory,store,datadir,rpc,discovery,quorum,placement}/*"]
+          files: [*engine, *maps, *cluster, *raft, "!**/{fsm,memory,store,datadir,rpc,discovery,quorum,placement,relay}/*"]
           list-mode: lax
           deny: [pkg: github.com/inelpandzic/imdgo]
           allow:

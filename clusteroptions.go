@@ -55,6 +55,24 @@ func WithMembers(addrs ...string) Option {
 	})
 }
 
+// WithClientMode lets a command or a job invalidate entries without joining the cluster. Pass the service's
+// [WithMembers], secret or certificates, and cluster name; one reachable member is enough. A client opens no port,
+// holds no entries, and need not be closed. It ignores the options for ports, memory and data directories.
+//
+// Invalidate, InvalidateAll, InvalidateTags, Delete and Clear return nil once the cluster has applied them. They try
+// until ctx is done, or for [WithTimeout]. Nothing retries them later: after an error, or if the client dies between
+// its commit and the call, the old value may stay until its TTL. A wrong secret returns [ErrRejected], and a wrong key
+// type [ErrMapMismatch]. [Cache.WaitReady] checks that a member accepts the client.
+//
+// GetOrLoad calls its function, and caches nothing. Other calls that can fail return [ErrClientMode]. [Map.Get] always
+// misses, so never consult a deny list, such as a map of revoked tokens, in a client.
+func WithClientMode() Option {
+	return option(func(s *config.Config) error {
+		s.IsClient = true
+		return nil
+	})
+}
+
 // WithBindAddr sets the host:port on which this node listens. The default is its address in
 // [WithMembers]. An empty host or 0.0.0.0 listens on all interfaces, and port 0 selects a free
 // port. Other nodes still dial the listed address. Nodes with different ports can share a machine.

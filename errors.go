@@ -51,13 +51,15 @@ var (
 	ErrStale = errs.ErrStale
 	// ErrAborted is returned when this node could not complete a [Map.Snapshot]. A new one may succeed.
 	ErrAborted = errs.ErrAborted
-	// ErrRejected is returned when the cluster's current state does not permit an operator's request,
-	// such as [Cluster.Remove] of a live member. Nothing was changed.
+	// ErrRejected is returned when the cluster does not permit a request, such as [Cluster.Remove] of a live
+	// member, or that of a client with a wrong secret. Nothing was changed.
 	ErrRejected = errs.ErrRejected
 	// ErrDiverged is returned by [Cluster.Verify] when two replicas hold different entries.
 	ErrDiverged = errs.ErrDiverged
 	// ErrInvalid is returned when an argument or an option is invalid. The error quotes it.
 	ErrInvalid = errs.ErrInvalid
+	// ErrClientMode is returned when a cache with [WithClientMode] gets a call that only a member can serve.
+	ErrClientMode = errs.ErrClientMode
 )
 
 // DeleteEntry is returned by the function passed to [Map.Update] to remove the entry. It is never

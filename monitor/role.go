@@ -23,7 +23,7 @@ const (
 	// non-voter until it has caught up. It remains one while the cluster has enough voters (see
 	// WithMaxVoters), or if it is not eligible to vote (see WithMembers and WithBootstrapQuorum).
 	RoleNonVoter
-	// RoleClosed means that the cache is closed, or its node has stopped after a failure.
+	// RoleClosed means that the cache is closed or in client mode, or its node has stopped after a failure.
 	RoleClosed
 )
 

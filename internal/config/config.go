@@ -19,6 +19,7 @@ import (
 type Config struct {
 	Members    []string // the seed addresses; nil if WithMembers was not used
 	Cluster    string   // the cluster's name
+	IsClient   bool     // see imdgo.WithClientMode
 	Bind       string
 	Advertise  string
 	DefaultTTL time.Duration
@@ -54,14 +55,11 @@ func Default() *Config {
 
 // Validate returns an error if the options contradict each other. It also creates the logger.
 func (c *Config) Validate() error {
-	if m := c.Memory; m.Percent != 0 && m.Bytes != 0 {
-		return errs.Invalidf("both WithMemoryPercent(%v) and WithMemoryBytes(%d) are set: use one of them",
-			m.Percent, m.Bytes)
+	validateMode := c.validateMember
+	if c.IsClient {
+		validateMode = c.validateClient
 	}
-	if err := c.Membership.validate(c.Members); err != nil {
-		return err
-	}
-	if err := c.checkStableAddress(); err != nil {
+	if err := validateMode(); err != nil {
 		return err
 	}
 	if err := c.Security.validate(c.Members); err != nil {
@@ -69,6 +67,24 @@ func (c *Config) Validate() error {
 	}
 	c.LogQueue = logqueue.New(c.logSink())
 	c.Logger = c.LogQueue.Logger()
+	return nil
+}
+
+func (c *Config) validateMember() error {
+	if m := c.Memory; m.Percent != 0 && m.Bytes != 0 {
+		return errs.Invalidf("both WithMemoryPercent(%v) and WithMemoryBytes(%d) are set: use one of them",
+			m.Percent, m.Bytes)
+	}
+	if err := c.Membership.validate(c.Members); err != nil {
+		return err
+	}
+	return c.checkStableAddress()
+}
+
+func (c *Config) validateClient() error {
+	if len(c.Members) == 0 {
+		return errs.Invalidf("WithClientMode needs the address of a running member: set WithMembers")
+	}
 	return nil
 }
 

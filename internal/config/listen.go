@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"net"
 
 	"github.com/inelpandzic/imdgo/internal/config/memlimit"
@@ -50,6 +51,9 @@ func Listen(c *Config) (node.Config, error) {
 			endpoints[0].Name)
 	}
 	cfg.Listener, cfg.Name, err = discovery.Listen(cfg.Network.Listen, endpoints)
+	if transport.IsAddrInUse(err) {
+		err = fmt.Errorf("%w; a command or a job that only invalidates entries needs no port: use WithClientMode", err)
+	}
 	if err != nil {
 		return cfg, errs.Wrap("starting imdgo", "", err)
 	}
@@ -61,6 +65,14 @@ func Listen(c *Config) (node.Config, error) {
 		cfg.Seeds = discovery.NewSeeds(host, cfg.Members)
 	}
 	return cfg, nil
+}
+
+// Client is like [Listen], for client mode. The node holds no entries, so its budget is nominal.
+func Client(c *Config) node.Config {
+	cfg, _ := c.nodeConfig()
+	cfg.Name = datadir.NoPort
+	cfg.Budget = memory.NewBudget(MinMemory, false)
+	return cfg
 }
 
 // nodeConfig returns the configuration of a node without a port, a memory budget or a data directory.

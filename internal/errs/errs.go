@@ -28,6 +28,7 @@ var (
 	ErrRejected       = errors.New("imdgo: rejected")
 	ErrDiverged       = errors.New("imdgo: replicas have diverged")
 	ErrInvalid        = errors.New("imdgo: invalid")
+	ErrClientMode     = errors.New("imdgo: not available in client mode")
 	ErrDeleteEntry    = errors.New("imdgo: entry deletion requested")
 )
 

@@ -7,16 +7,20 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
+	"github.com/inelpandzic/imdgo/internal/relay"
 )
 
 // This file adds invalidations to the node's queue. Each tells the Observer only afterwards, so that a load that starts
-// later sees the invalidation as pending.
+// later sees the invalidation as pending. A client queues nothing; see client.go.
 
 // Invalidate makes reads on this node miss keys immediately, and queues their removal from the cluster. The
 // removal is retried, so it may be applied more than once.
 func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 	const op = "invalidating entries"
 	defer errs.Catch(m.Store.Fail, &err)
+	if m.Store.IsClient() {
+		return m.Wrap(op, m.sendKeys(ctx, keys))
+	}
 	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait) // for both waits together
 	defer cancel()
 	if err := cmp.Or(m.Store.Err(), m.checkRemoval(keys), m.confirmMismatch(ctx)); err != nil {
@@ -38,6 +42,9 @@ func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 func (m *Map) InvalidateAll(ctx context.Context) (err error) {
 	const op = "invalidating all entries"
 	defer errs.Catch(m.Store.Fail, &err)
+	if m.Store.IsClient() {
+		return m.Wrap(op, m.Store.sendRemoval(ctx, relay.Request{Map: m.Name, Type: m.identity().Type, All: true}))
+	}
 	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait) // for both waits together
 	defer cancel()
 	if err := cmp.Or(m.Store.Err(), m.confirmMismatch(ctx)); err != nil {
@@ -78,12 +85,19 @@ func (m *Map) awaitRemoval(ctx context.Context, t *invalidation.Ticket, everywhe
 func (s *Store) InvalidateTags(ctx context.Context, names []string) (applied bool, err error) {
 	const op = "invalidating tags"
 	defer errs.Catch(s.Fail, &err)
-	if err := cmp.Or(s.Err(), checkTagNames(names)); err != nil {
+	if err := checkTagNames(names); err != nil {
 		return false, errs.Wrap(op, "", err)
 	}
 	hashes := make([]uint64, len(names))
 	for i, name := range names {
 		hashes[i] = command.HashTag(name)
+	}
+	if s.IsClient() {
+		err := s.sendRemoval(ctx, relay.Request{Tags: hashes})
+		return err == nil, errs.Wrap(op, "", err)
+	}
+	if err := s.Err(); err != nil {
+		return false, errs.Wrap(op, "", err)
 	}
 	ticket, err := s.invalidations.AddTags(hashes)
 	if err != nil {

@@ -81,10 +81,11 @@ func (r remover) removeFromPartition(ctx context.Context, g invalidation.Group,
 	}
 	// Only the metadata group knows whether a name belongs to a partitioned map, and how its keys are routed.
 	for _, removal := range removals {
-		if removal.IsByTag() {
+		table := r.node.Find(removal.Map.Name)
+		if removal.IsByTag() || table == nil {
 			continue
 		}
-		if err := checkType(r.node.Table(removal.Map.Name), removal.Map.Type); err != nil {
+		if err := checkType(table, removal.Map.Type); err != nil {
 			return &invalidation.Rejection{Map: removal.Map, Err: err}
 		}
 	}
@@ -167,7 +168,9 @@ func (r remover) count(removals []invalidation.Removal, isPartition bool) {
 		if removal.All {
 			kind = command.Clear
 		}
-		r.counters.getOrCreate(removal.Map.Name).Writes[kind].Add(1)
+		if counters := r.counters.Find(removal.Map.Name); counters != nil { // a client can name any map
+			counters.Writes[kind].Add(1)
+		}
 	}
 }
 

@@ -74,7 +74,6 @@ func (l *loader) skipsCache(ctx context.Context) bool { return l.skipsCacheIn(l.
 // loadUncached serves a call that skips the cache. It calls the load function directly, because even a shared load may
 // have read cached values.
 func (j *job) loadUncached(ctx context.Context, outer *scope, keys []kv.Key, values sink) error {
-	j.warnUncached(outer)
 	var distinct []string
 	indexes := make(map[string]int)
 	for i, key := range keys {

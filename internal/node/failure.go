@@ -26,7 +26,11 @@ func failureOf(ctx context.Context) error {
 	if ctx.Err() == nil {
 		return nil
 	}
-	return fmt.Errorf("%w: %w", errs.ErrClosed, context.Cause(ctx))
+	cause := context.Cause(ctx)
+	if cause == errs.ErrClientMode { // a client is not closed; see NewClient
+		return cause
+	}
+	return fmt.Errorf("%w: %w", errs.ErrClosed, cause)
 }
 
 // awaitFailure waits for the node to fail, and then makes all pending and future calls return an error. It

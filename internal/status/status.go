@@ -118,11 +118,17 @@ func (s *Status) Run(n *node.Node) {
 	s.node = n
 	s.startedNode.Store(n)
 	s.eventLog.SetNode(n.ID())
-	s.Sampler.Run(n)
+	if !s.config.IsClient { // a client has no goroutines, because it need not be closed
+		s.Sampler.Run(n)
+	}
 }
 
 // Stop stops sampling.
-func (s *Status) Stop() { s.Sampler.Close() }
+func (s *Status) Stop() {
+	if !s.config.IsClient {
+		s.Sampler.Close()
+	}
+}
 
 // Stats returns the current statistics.
 func (s *Status) Stats() Stats {

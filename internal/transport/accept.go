@@ -59,7 +59,9 @@ func (p *Port) handle(c *conn, h *handshake) {
 	if !wasPending || !ok {
 		return
 	}
-	p.pending.markKnown(c.RemoteAddr())
+	if info.Purpose != PurposeClient { // the hosts of many clients would displace those of the nodes
+		p.pending.markKnown(c.RemoteAddr())
+	}
 	_ = c.SetDeadline(time.Time{})
 	p.cfg.Serve(info, c)
 }
@@ -122,7 +124,7 @@ func (p *Port) admit(c *conn, pre preamble, info *ConnInfo) Rejection {
 	case info.Self == 0:
 		return NotReady
 	}
-	reserved := p.reserveInbound(c)
+	reserved := p.reserveInbound(c, pre.purpose)
 	if !reserved {
 		return Busy
 	}

@@ -15,6 +15,9 @@ const (
 	DefaultHandshakeTimeout = 2 * time.Second
 )
 
+// MaxClients is the maximum number of admitted connections with [PurposeClient].
+const MaxClients = 64
+
 // Config configures a Port. Open copies it.
 type Config struct {
 	// Network dials outbound connections. The default is TCP.
@@ -41,7 +44,7 @@ type Config struct {
 	// oldest handshake of the host with the most pending handshakes, after waiting for that handshake to be
 	// at least 25 ms old. The default is 256.
 	MaxHandshakes int
-	// MaxConns is the maximum number of admitted inbound connections. Additional ones are rejected with
+	// MaxConns is the maximum number of admitted connections from nodes. Additional ones are rejected with
 	// Busy. The default is 1024.
 	MaxConns int
 	// HandshakeTimeout bounds the whole handshake, including TLS, for both inbound and outbound connections.

@@ -22,7 +22,7 @@ type conn struct {
 	net.Conn          // the TLS connection, or the same as the socket field if TLS is off
 	socket   net.Conn // the underlying connection
 	port     *Port
-	accepted bool // counts against Config.MaxConns; guarded by Port.mu
+	quota    *quota // the limit that an admitted connection counts against; guarded by Port.mu
 	once     sync.Once
 	closeErr error // result of the first Close
 }

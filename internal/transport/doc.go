@@ -3,7 +3,7 @@
 // A [Port] accepts and dials connections. The dialer starts every connection with a preamble that contains
 // its supported protocol versions, the connection's purpose, its [Incarnation] and its cluster name. The
 // acceptor replies with the highest common version and its own incarnation, or with a [Rejection]. The
-// connection is then handed to package rpc. With [TLS], all of this is encrypted.
+// connection is then handed to package rpc or relay. With [TLS], all of this is encrypted.
 //
 // The nodes exchange incarnations because the requests on a connection are addressed to a single
 // incarnation. A node that has lost its log and its recorded vote could vote twice in one term, so it must

@@ -70,9 +70,16 @@ func (r ResolvingNetwork) Dial(ctx context.Context, addr string) (nc net.Conn, e
 // ErrRefused is returned if a host refuses a connection, as it does when no process listens on the port.
 var ErrRefused = errors.New("transport: connection refused")
 
-// wsaeconnrefused is the error of a refused connection on Windows, where it does not match [syscall.ECONNREFUSED]. No
-// other system uses its number.
-const wsaeconnrefused = syscall.Errno(10061)
+// These errors of Windows do not match their counterparts in package syscall. No other system uses their numbers.
+const (
+	wsaeaddrinuse   = syscall.Errno(10048)
+	wsaeconnrefused = syscall.Errno(10061)
+)
+
+// IsAddrInUse reports whether a [Network] has failed to listen because another socket has the port.
+func IsAddrInUse(err error) bool {
+	return errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, wsaeaddrinuse)
+}
 
 // classifyDialError makes the error of a [Network] match [ErrRefused] if the connection was refused.
 func classifyDialError(err error) error {

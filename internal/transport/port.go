@@ -28,13 +28,20 @@ type Port struct {
 	mu      sync.Mutex
 	closed  bool
 	conns   map[*conn]struct{}
-	inbound int // number of admitted inbound connections
+	nodes   quota
+	clients quota
 }
+
+// A quota is the number of further inbound connections that may be admitted. Nodes and clients each have their own, so
+// that clients cannot lock out a node.
+type quota struct{ free int }
 
 // Open returns a new Port. If cfg.Listener is set, the Port starts accepting connections and takes
 // ownership of the listener.
 func Open(cfg Config) *Port {
 	p := &Port{cfg: cfg.withDefaults(), conns: make(map[*conn]struct{})}
+	p.nodes.free = p.cfg.MaxConns
+	p.clients.free = MaxClients
 	p.pending = newPendingHandshakes(p.cfg.MaxHandshakes)
 	p.clusterMismatches = newClusterMismatches(p.cfg.ClusterName, p.cfg.Logger)
 	p.tlsRejections = newTLSRejectionLog(p.cfg.TLS, p.cfg.Logger)
@@ -64,7 +71,7 @@ func (p *Port) Close() error {
 type ConnStats struct {
 	Open int // number of open connections, inbound and outbound
 	// These count the inbound connections that were not admitted. Malformed counts those that did not send
-	// a valid preamble, Excess those that exceeded Config.MaxConns, and Rejected those that were rejected
+	// a valid preamble, Excess those that exceeded their quota, and Rejected those that were rejected
 	// for any other reason.
 	Malformed, Rejected, Excess uint64
 }
@@ -145,20 +152,23 @@ func (p *Port) untrack(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.conns, c)
-	if c.accepted {
-		p.inbound--
+	if c.quota != nil {
+		c.quota.free++
 	}
 }
 
-// reserveInbound counts c against Config.MaxConns until it is closed. It returns false if the limit has been
-// reached.
-func (p *Port) reserveInbound(c *conn) bool {
+// reserveInbound counts c against its quota until it is closed. It returns false if that is exhausted.
+func (p *Port) reserveInbound(c *conn, purpose Purpose) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.inbound >= p.cfg.MaxConns {
+	q := &p.nodes
+	if purpose == PurposeClient {
+		q = &p.clients
+	}
+	if q.free == 0 {
 		return false
 	}
-	p.inbound++
-	c.accepted = true
+	q.free--
+	c.quota = q
 	return true
 }

@@ -69,6 +69,16 @@ func TestConnectionLimitFreedByClose(t *testing.T) {
 	})
 }
 
+func TestClientsDoNotLockOutNodes(t *testing.T) {
+	_, addr := open(t, transport.Config{MaxConns: 1})
+	dialer := openDialer(t, transport.Config{})
+	for range transport.MaxClients {
+		mustDial(t, dialer, addr, transport.PurposeClient)
+	}
+	wantRejected(t, dialer, addr, transport.PurposeClient, transport.Busy)
+	mustDial(t, dialer, addr, transport.PurposeRPC)
+}
+
 func TestDialReturnsErrProtocolForOtherServers(t *testing.T) {
 	damaged := transport.EncodeReply(protocol.Newest, transport.Admitted, alice)
 	damaged[10]++

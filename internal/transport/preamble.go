@@ -76,6 +76,7 @@ type Purpose uint8
 const (
 	PurposeRPC      Purpose = 1 // the multiplexed RPCs between two nodes
 	PurposeTransfer Purpose = 2 // one snapshot
+	PurposeClient   Purpose = 3 // one request of a client, which is not a node
 )
 
 // String returns the name of the purpose.
@@ -85,11 +86,13 @@ func (p Purpose) String() string {
 		return "rpc"
 	case PurposeTransfer:
 		return "transfer"
+	case PurposeClient:
+		return "client"
 	}
 	return fmt.Sprintf("connection type %d", uint8(p))
 }
 
-func (p Purpose) known() bool { return p == PurposeRPC || p == PurposeTransfer }
+func (p Purpose) known() bool { return PurposeRPC <= p && p <= PurposeClient }
 
 // preamble is the first message on every connection, sent by the dialer.
 type preamble struct {

@@ -1,0 +1,132 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
+	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/panics"
+	"github.com/inelpandzic/imdgo/internal/relay"
+)
+
+// This file connects package relay to the store: first that of a client, and then that of a member.
+
+// StartClient is [Store.Start] for client mode. It starts no goroutine. The node never runs, so reads miss, and
+// everything that needs it returns ErrClientMode.
+func (s *Store) StartClient(cfg node.Config) *node.Node {
+	n := node.NewClient(cfg)
+	s.attach(n, cfg.Logger)
+	s.client = relay.NewClient(cfg.Seeds, n.DialAsClient, s.Fail)
+	return n
+}
+
+// IsClient reports whether the store was started with [Store.StartClient].
+func (s *Store) IsClient() bool { return s.client != nil }
+
+// callMembers runs a call of s.client until ctx is done, the cache's timeout has passed, or the cache closes.
+func (s *Store) callMembers(ctx context.Context, call func(context.Context) error) error {
+	if s.IsClosed() {
+		return errs.ErrClosed
+	}
+	ctx, cancel := s.WithTimeout(ctx)
+	defer cancel()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	defer context.AfterFunc(s.closing, stop)()
+	err := call(ctx)
+	if errors.Is(err, errs.ErrUnknownOutcome) && s.IsClosed() {
+		return fmt.Errorf("%w: %w", errs.ErrUnknownOutcome, errs.ErrClosed)
+	}
+	return s.orClosed(err)
+}
+
+// sendRemoval returns nil once the cluster has applied a client's removal.
+func (s *Store) sendRemoval(ctx context.Context, r relay.Request) error {
+	return s.callMembers(ctx, func(ctx context.Context) error { return s.client.Remove(ctx, r) })
+}
+
+// sendKeys is [Store.sendRemoval] for keys of m.
+func (m *Map) sendKeys(ctx context.Context, keys []Key) error {
+	if err := CheckCount(len(keys)); err != nil {
+		return err
+	}
+	r := relay.Request{Map: m.Name, Type: m.identity().Type}
+	for _, key := range keys {
+		if err := key.Check(); err != nil {
+			return err
+		}
+		r.Keys = append(r.Keys, relay.Key{Encoded: key.Encoded, Route: key.routeHash()})
+	}
+	return m.Store.sendRemoval(ctx, r)
+}
+
+// serveClient serves a connection from a client.
+func (s *Store) serveClient(conn net.Conn) {
+	if err := relay.Serve(conn, s.relayRemoval); err != nil {
+		s.Log.Debug("failed to serve a client", "from", conn.RemoteAddr(), "error", err)
+	}
+}
+
+var errWaitInterrupted = errors.New("lost the leader while waiting for the other members")
+
+// relayRemoval commits a client's removal, and waits for the other members. It bypasses the queue of invalidations,
+// where a client could hide this node's entries, delay its check-ins, or cause an overflow.
+func (s *Store) relayRemoval(r relay.Request) error {
+	if s.node.Outage() != 0 {
+		return errs.ErrNoLeader
+	}
+	cluster := s.node.Cluster()
+	ctx, cancel := context.WithTimeout(s.closing, relay.CommitTimeout)
+	defer cancel()
+	if err := (remover{s.node, &s.Counters}).removeEverywhere(ctx, r); err != nil {
+		return err
+	}
+	s.node.Confirmations.Await(s.closing)
+	// Each of these ends the wait early, so the client must repeat its request.
+	if s.node.Outage() != 0 || s.node.Cluster() != cluster {
+		return errWaitInterrupted
+	}
+	return s.Err()
+}
+
+// removeEverywhere applies a request in all groups that it concerns. It always starts with the metadata group, which
+// checks the map's type, and after which this node knows whether there are partitions.
+func (r remover) removeEverywhere(ctx context.Context, req relay.Request) error {
+	if err := r.removeFromMetadata(ctx, divide(req, 1)); err != nil {
+		return err
+	}
+	n := r.Partitions()
+	concernsPartitions := req.Type.IsPartitioned() || len(req.Tags) > 0
+	if n == 0 || !concernsPartitions {
+		return nil
+	}
+	results := panics.ForEach(divide(req, n), func(i int, removal invalidation.Removal) error {
+		if len(removal.Keys)+len(removal.Tags) == 0 && !removal.All {
+			return nil
+		}
+		return r.removeFromPartition(ctx, invalidation.Group{Index: i, Total: n}, []invalidation.Removal{removal})
+	})
+	if err := cmp.Or(results...); err != nil {
+		return fmt.Errorf("removing from a partition: %v", err) // not wrapped, because other groups have applied it
+	}
+	return nil
+}
+
+// divide returns the part of a request for each of n shards.
+func divide(req relay.Request, n int) []invalidation.Removal {
+	m := invalidation.Map{Name: req.Map, Type: req.Type}
+	removals := make([]invalidation.Removal, n)
+	for i := range removals {
+		removals[i] = invalidation.Removal{Map: m, Tags: req.Tags, All: req.All}
+	}
+	for _, key := range req.Keys {
+		i := shardIndex(key.Route, n)
+		removals[i].Keys = append(removals[i].Keys, key.Encoded)
+	}
+	return removals
+}

@@ -1,0 +1,160 @@
+// Package relay takes the removals of a client, which is not a member, to a member that commits them.
+//
+// A connection carries one request and its response, so neither side keeps any state between calls. The request is a
+// four-byte length, big endian, followed by a [Request] in MessagePack. The response, also in MessagePack, ends when
+// the member closes the connection. docs/design/clients.md gives the reasons.
+package relay
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/transport"
+)
+
+const (
+	// maxItems is the maximum number of keys or tags in a request.
+	maxItems = 1024
+	// maxKeyBytes limits the total size of a request's keys, unless there is only one. The smallest memory budget
+	// accepts an operation of that size.
+	maxKeyBytes = 16 << 10
+	// maxRequestSize and maxResponseSize are in bytes.
+	maxRequestSize  = 2 * command.MaxKey
+	maxResponseSize = 4 << 10
+)
+
+// A Request removes keys of a map, all its entries, or the entries of all maps that have certain tags. An empty one
+// only checks that the member accepts the client.
+type Request struct {
+	Map  string          `msgpack:"map"`
+	Type command.MapType `msgpack:"type"` // the map's type in the metadata group; 0 if the request names no map
+	Keys []Key           `msgpack:"keys"`
+	All  bool            `msgpack:"all"`
+	Tags []uint64        `msgpack:"tags"`
+}
+
+// A Key is an encoded key.
+type Key struct {
+	Encoded string `msgpack:"key"`
+	Route   uint64 `msgpack:"route"` // the hash that selects the key's partition
+}
+
+func (r Request) isEmpty() bool { return len(r.Keys) == 0 && !r.All && len(r.Tags) == 0 }
+
+// check returns an error unless r makes a valid operation. The leader would reject a malformed one together with the
+// member's own writes in the same batch.
+func (r Request) check() error {
+	isTooLong := func(k Key) bool { return len(k.Encoded) > command.MaxKey }
+	needsMap := r.Map != "" || len(r.Keys) > 0 || r.All
+	switch {
+	case len(r.Keys)+len(r.Tags) > maxItems || slices.ContainsFunc(r.Keys, isTooLong):
+		return fmt.Errorf("%w: request exceeds the limits for keys and tags", errs.ErrTooLarge)
+	case len(r.Map) > command.MaxName || command.IsInternal(r.Map):
+		return errs.Invalidf("map name %.32q", r.Map)
+	case r.Type == 0 && needsMap, r.Type != 0 && len(r.Tags) > 0:
+		return errs.Invalidf("request must have either a map with its type, or tags")
+	}
+	return nil
+}
+
+// split returns as much of r as one request can hold, and the rest.
+func (r Request) split() (first, rest Request) {
+	keys := 0
+	for size := 0; keys < min(len(r.Keys), maxItems); keys++ {
+		size += len(r.Keys[keys].Encoded)
+		if keys > 0 && size > maxKeyBytes {
+			break
+		}
+	}
+	tags := min(len(r.Tags), maxItems)
+	first = Request{Map: r.Map, Type: r.Type, Keys: r.Keys[:keys], All: r.All, Tags: r.Tags[:tags]}
+	rest = Request{Map: r.Map, Type: r.Type, Keys: r.Keys[keys:], Tags: r.Tags[tags:]}
+	return first, rest
+}
+
+func writeRequest(w io.Writer, r Request) error {
+	body, err := value.Marshal(&r)
+	if err != nil {
+		return err
+	}
+	header := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
+	_, err = w.Write(append(header, body...))
+	return err
+}
+
+func readRequest(from io.Reader) (r Request, err error) {
+	var header [4]byte
+	if _, err := io.ReadFull(from, header[:]); err != nil {
+		return r, err
+	}
+	size := binary.BigEndian.Uint32(header[:])
+	if size > maxRequestSize {
+		return r, fmt.Errorf("request is %d bytes (max %d)", size, maxRequestSize)
+	}
+	body := make([]byte, size)
+	if _, err := io.ReadFull(from, body); err != nil {
+		return r, err
+	}
+	err = value.Unmarshal(body, maxRequestSize, &r)
+	return r, err
+}
+
+// A response is the result of a request. One that reports a failure serves as its error.
+type response struct {
+	Code uint8  `msgpack:"code"` // an index of results
+	Text string `msgpack:"text"`
+}
+
+// results holds the error of each code. The first also stands for all others, so that an empty response is no success.
+// The indexes are part of the wire protocol.
+var results = []error{errs.ErrUnknownOutcome, nil, errs.ErrNoLeader, errs.ErrMapMismatch, errs.ErrTooLarge,
+	errs.ErrInvalid}
+
+func (r response) Error() string { return transport.Sanitize(r.Text) }
+
+func (r response) Unwrap() error {
+	if int(r.Code) >= len(results) {
+		return results[0]
+	}
+	return results[r.Code]
+}
+
+func codeOf(result error) uint8 {
+	i := slices.IndexFunc(results, func(target error) bool { return errors.Is(result, target) })
+	return uint8(max(i, 0))
+}
+
+func writeResponse(w io.Writer, result error) error {
+	r := response{Code: codeOf(result)}
+	if result != nil {
+		r.Text = transport.Sanitize(result.Error())
+	}
+	body, err := value.Marshal(&r)
+	if err != nil {
+		return err
+	}
+	_, err = w.Write(body)
+	return err
+}
+
+// readResponse returns the member's error, or the reason why there is no response.
+func readResponse(from io.Reader) error {
+	body, err := io.ReadAll(io.LimitReader(from, maxResponseSize))
+	if err != nil {
+		return err
+	}
+	var r response
+	if err := value.Unmarshal(body, maxResponseSize, &r); err != nil {
+		return fmt.Errorf("connection closed without a valid response: %w", err)
+	}
+	if r.Unwrap() != nil {
+		return r
+	}
+	return nil
+}

@@ -1,0 +1,118 @@
+package relay
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/errs"
+)
+
+// roundTrip serves one request, and returns the result that the client sees.
+func roundTrip(t *testing.T, r Request, remove func(Request) error) error {
+	t.Helper()
+	client, member := net.Pipe()
+	go func() {
+		defer member.Close()
+		if err := Serve(member, remove); err != nil {
+			t.Error(err)
+		}
+	}()
+	if err := writeRequest(client, r); err != nil {
+		t.Fatal(err)
+	}
+	return readResponse(client)
+}
+
+func TestResultsReachTheClient(t *testing.T) {
+	for _, test := range []struct{ result, want error }{
+		{nil, nil},
+		{fmt.Errorf("%w: details", errs.ErrMapMismatch), errs.ErrMapMismatch},
+		{errors.Join(errs.ErrNoLeader, errs.ErrUnknownOutcome), errs.ErrUnknownOutcome},
+		{errs.ErrClosed, errs.ErrUnknownOutcome},
+		{errors.New(strings.Repeat("\xff", maxResponseSize)), errs.ErrUnknownOutcome},
+	} {
+		got := roundTrip(t, Request{Tags: []uint64{1}}, func(Request) error { return test.result })
+		if !errors.Is(got, test.want) {
+			t.Errorf("result %.40q arrived as %v, want %v", test.result, got, test.want)
+		}
+	}
+}
+
+func TestIncompleteResponseIsNoSuccess(t *testing.T) {
+	var success bytes.Buffer
+	if err := writeResponse(&success, nil); err != nil {
+		t.Fatal(err)
+	}
+	responses := []string{"\x80", "\x81\xa4code\x7f"} // no code, and that of a later release
+	for n := range success.Len() {
+		responses = append(responses, success.String()[:n])
+	}
+	for _, r := range responses {
+		if readResponse(strings.NewReader(r)) == nil {
+			t.Errorf("response %q counts as a success", r)
+		}
+	}
+}
+
+func TestInvalidRequestsAreRejected(t *testing.T) {
+	for name, r := range map[string]Request{
+		"internal map":   {Map: "\x00table", Type: 16, All: true},
+		"long name":      {Map: strings.Repeat("m", command.MaxName+1), Type: 16, All: true},
+		"long key":       {Type: 16, Keys: []Key{{Encoded: strings.Repeat("k", command.MaxKey+1)}}},
+		"too many keys":  {Type: 16, Keys: make([]Key, maxItems+1)},
+		"too many tags":  {Tags: make([]uint64, maxItems+1)},
+		"no type":        {All: true},
+		"a map and tags": {Type: 16, Tags: []uint64{1}},
+	} {
+		if err := roundTrip(t, r, func(Request) error { return nil }); !isPermanent(err) {
+			t.Errorf("%s: got %v, want a permanent error", name, err)
+		}
+	}
+	_, err := readRequest(strings.NewReader("\x7f\xff\xff\xff"))
+	if !strings.Contains(fmt.Sprint(err), "max") {
+		t.Errorf("a request of 2 GiB: got %v, want an error for its size", err)
+	}
+}
+
+func TestStalledClientTimesOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, sent := range []string{"\x00\x00", "\x00\x00\x00\x01\x80"} { // half a header, and a whole request
+			client, member := net.Pipe()
+			go client.Write([]byte(sent))
+			if err := Serve(member, nil); !errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("after %q: got %v, want a timeout", sent, err)
+			}
+		}
+	})
+}
+
+func TestSplitRequestsAreValidAndComplete(t *testing.T) {
+	for size, count := range map[int]int{0: 3000, 16: 3000, 1000: 100, command.MaxKey: 3} {
+		var sent, received []Key
+		for i := range count {
+			sent = append(sent, Key{strings.Repeat("\xff", size), ^uint64(i)})
+		}
+		for r := (Request{Type: 16, Keys: sent}); !r.isEmpty(); {
+			first, rest := r.split()
+			err := roundTrip(t, first, func(got Request) error {
+				received = append(received, got.Keys...)
+				return nil
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			r = rest
+		}
+		if !reflect.DeepEqual(received, sent) {
+			t.Errorf("%d keys of %d bytes arrived as %d other keys", count, size, len(received))
+		}
+	}
+}
