@@ -26,6 +26,8 @@ const (
 	// minBackoff and maxBackoff bound the delay after all members have failed.
 	minBackoff = 20 * time.Millisecond
 	maxBackoff = 500 * time.Millisecond
+	// maxCloseWait limits awaitClose, because a port forward can delay the close by a second.
+	maxCloseWait = 5 * time.Millisecond
 	// maxLookupAge is how long a DNS response is reused.
 	maxLookupAge = time.Second
 )
@@ -129,7 +131,7 @@ func (c *call) attempt(ctx context.Context, addr string, dialTimeout time.Durati
 	stop := panics.AfterDone(c.fail, ctx, func() { _ = conn.Close() })
 	defer stop()
 	_ = conn.SetDeadline(time.Now().Add(responseTimeout)) // if this fails, so does the write
-	err = writeRequest(conn, r)
+	err = writeMessage(conn, r)
 	if err == nil {
 		err = readResponse(conn)
 	}
@@ -138,7 +140,15 @@ func (c *call) attempt(ctx context.Context, addr string, dialTimeout time.Durati
 	if err != nil {
 		return fmt.Errorf("member %s: %w", addr, err)
 	}
+	awaitClose(conn)
 	return nil
+}
+
+// awaitClose lets the member close the connection first. Otherwise each call would leave one of the client's ports in
+// the state TIME-WAIT, and a busy job would run out of them.
+func awaitClose(conn net.Conn) {
+	_ = conn.SetReadDeadline(time.Now().Add(maxCloseWait))
+	_, _ = conn.Read(make([]byte, 1))
 }
 
 // isPermanent reports whether every member would return err.

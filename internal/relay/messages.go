@@ -1,8 +1,7 @@
 // Package relay takes the removals of a client, which is not a member, to a member that commits them.
 //
-// A connection carries one request and its response, so neither side keeps any state between calls. The request is a
-// four-byte length, big endian, followed by a [Request] in MessagePack. The response, also in MessagePack, ends when
-// the member closes the connection. docs/design/clients.md gives the reasons.
+// A connection carries one request and its response, so neither side keeps any state between calls. Each is a four-byte
+// length, big endian, followed by MessagePack. docs/design/clients.md gives the reasons.
 package relay
 
 import (
@@ -24,9 +23,8 @@ const (
 	// maxKeyBytes limits the total size of a request's keys, unless there is only one. The smallest memory budget
 	// accepts an operation of that size.
 	maxKeyBytes = 16 << 10
-	// maxRequestSize and maxResponseSize are in bytes.
-	maxRequestSize  = 2 * command.MaxKey
-	maxResponseSize = 4 << 10
+	// maxMessageSize is in bytes, and has room for the longest key.
+	maxMessageSize = 2 * command.MaxKey
 )
 
 // A Request removes keys of a map, all its entries, or the entries of all maps that have certain tags. An empty one
@@ -78,33 +76,6 @@ func (r Request) split() (first, rest Request) {
 	return first, rest
 }
 
-func writeRequest(w io.Writer, r Request) error {
-	body, err := value.Marshal(&r)
-	if err != nil {
-		return err
-	}
-	header := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
-	_, err = w.Write(append(header, body...))
-	return err
-}
-
-func readRequest(from io.Reader) (r Request, err error) {
-	var header [4]byte
-	if _, err := io.ReadFull(from, header[:]); err != nil {
-		return r, err
-	}
-	size := binary.BigEndian.Uint32(header[:])
-	if size > maxRequestSize {
-		return r, fmt.Errorf("request is %d bytes (max %d)", size, maxRequestSize)
-	}
-	body := make([]byte, size)
-	if _, err := io.ReadFull(from, body); err != nil {
-		return r, err
-	}
-	err = value.Unmarshal(body, maxRequestSize, &r)
-	return r, err
-}
-
 // A response is the result of a request. One that reports a failure serves as its error.
 type response struct {
 	Code uint8  `msgpack:"code"` // an index of results
@@ -135,26 +106,44 @@ func writeResponse(w io.Writer, result error) error {
 	if result != nil {
 		r.Text = transport.Sanitize(result.Error())
 	}
-	body, err := value.Marshal(&r)
-	if err != nil {
-		return err
-	}
-	_, err = w.Write(body)
-	return err
+	return writeMessage(w, r)
 }
 
 // readResponse returns the member's error, or the reason why there is no response.
 func readResponse(from io.Reader) error {
-	body, err := io.ReadAll(io.LimitReader(from, maxResponseSize))
+	r, err := readMessage[response](from)
 	if err != nil {
-		return err
-	}
-	var r response
-	if err := value.Unmarshal(body, maxResponseSize, &r); err != nil {
-		return fmt.Errorf("connection closed without a valid response: %w", err)
+		return fmt.Errorf("reading the response: %w", err)
 	}
 	if r.Unwrap() != nil {
 		return r
 	}
 	return nil
+}
+
+func writeMessage[M any](w io.Writer, message M) error {
+	body, err := value.Marshal(&message)
+	if err != nil {
+		return err
+	}
+	header := binary.BigEndian.AppendUint32(nil, uint32(len(body)))
+	_, err = w.Write(append(header, body...))
+	return err
+}
+
+func readMessage[M any](from io.Reader) (message M, err error) {
+	var header [4]byte
+	if _, err := io.ReadFull(from, header[:]); err != nil {
+		return message, err
+	}
+	size := binary.BigEndian.Uint32(header[:])
+	if size > maxMessageSize {
+		return message, fmt.Errorf("message is %d bytes (max %d)", size, maxMessageSize)
+	}
+	body := make([]byte, size)
+	if _, err := io.ReadFull(from, body); err != nil {
+		return message, err
+	}
+	err = value.Unmarshal(body, maxMessageSize, &message)
+	return message, err
 }

@@ -2,6 +2,7 @@ package relay
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -10,9 +11,11 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 )
 
 // roundTrip serves one request, and returns the result that the client sees.
@@ -25,7 +28,7 @@ func roundTrip(t *testing.T, r Request, remove func(Request) error) error {
 			t.Error(err)
 		}
 	}()
-	if err := writeRequest(client, r); err != nil {
+	if err := writeMessage(client, r); err != nil {
 		t.Fatal(err)
 	}
 	return readResponse(client)
@@ -37,7 +40,7 @@ func TestResultsReachTheClient(t *testing.T) {
 		{fmt.Errorf("%w: details", errs.ErrMapMismatch), errs.ErrMapMismatch},
 		{errors.Join(errs.ErrNoLeader, errs.ErrUnknownOutcome), errs.ErrUnknownOutcome},
 		{errs.ErrClosed, errs.ErrUnknownOutcome},
-		{errors.New(strings.Repeat("\xff", maxResponseSize)), errs.ErrUnknownOutcome},
+		{errors.New(strings.Repeat("\xff", maxMessageSize)), errs.ErrUnknownOutcome},
 	} {
 		got := roundTrip(t, Request{Tags: []uint64{1}}, func(Request) error { return test.result })
 		if !errors.Is(got, test.want) {
@@ -51,7 +54,7 @@ func TestIncompleteResponseIsNoSuccess(t *testing.T) {
 	if err := writeResponse(&success, nil); err != nil {
 		t.Fatal(err)
 	}
-	responses := []string{"\x80", "\x81\xa4code\x7f"} // no code, and that of a later release
+	responses := []string{"\x00\x00\x00\x01\x80", "\x00\x00\x00\x07\x81\xa4code\x7f"} // no code, and that of a later release
 	for n := range success.Len() {
 		responses = append(responses, success.String()[:n])
 	}
@@ -76,7 +79,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 			t.Errorf("%s: got %v, want a permanent error", name, err)
 		}
 	}
-	_, err := readRequest(strings.NewReader("\x7f\xff\xff\xff"))
+	_, err := readMessage[Request](strings.NewReader("\x7f\xff\xff\xff"))
 	if !strings.Contains(fmt.Sprint(err), "max") {
 		t.Errorf("a request of 2 GiB: got %v, want an error for its size", err)
 	}
@@ -90,6 +93,23 @@ func TestStalledClientTimesOut(t *testing.T) {
 			if err := Serve(member, nil); !errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Errorf("after %q: got %v, want a timeout", sent, err)
 			}
+		}
+	})
+}
+
+// A port forward can keep the connection open long after the member has closed it.
+func TestClientDoesNotDependOnTheClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dial := func(context.Context, string) (net.Conn, error) {
+			client, member := net.Pipe()
+			go Serve(member, nil)
+			return client, nil
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		err := NewClient(discovery.NewSeeds(discovery.Host{}, []string{"n1:6701"}), dial, nil).Ping(ctx)
+		if err != nil || ctx.Err() != nil {
+			t.Errorf("Ping returned %v, and its context has the error %v", err, ctx.Err())
 		}
 	})
 }

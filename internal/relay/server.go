@@ -19,7 +19,7 @@ const (
 // requests. It returns an error if it could not respond. The caller must close the connection.
 func Serve(conn net.Conn, remove func(Request) error) error {
 	_ = conn.SetDeadline(time.Now().Add(transferTimeout)) // if this fails, so does the read
-	r, err := readRequest(conn)
+	r, err := readMessage[Request](conn)
 	if err != nil {
 		return fmt.Errorf("reading a request: %w", err)
 	}
