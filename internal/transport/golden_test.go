@@ -12,7 +12,7 @@ import (
 func TestGoldenHandshake(t *testing.T) {
 	golden.Bytes(t, "preamble", samplePreamble.encode())
 	golden.Bytes(t, "reply", reply{1, Busy, 0x1112131415161718, 1, 4}.encode())
-	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d %d\n", []Purpose{PurposeRPC, PurposeTransfer},
+	golden.Bytes(t, "numbers", fmt.Appendf(nil, "%d %d %d\n", []Purpose{PurposeRPC, PurposeTransfer, PurposeClient},
 		[]Rejection{Admitted, WrongVersion, WrongClusterName, Busy, NotReady, UnknownPurpose, TLSMismatch},
 		ClusterID(1).Provisional()))
 }

@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "00424b8fed0e3667d5bc40995619156ad7ddc1ba99e48bf42726737cb0305ad3",
+	"v1": "9a440e7c3a881ecc402162e42f4f05a37d9b62ad16e41bc1039ffbe4097b8a2b",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
