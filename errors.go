@@ -8,7 +8,7 @@ import (
 // the context was done, it matches the context's error too.
 //
 // A write that returns an error was not applied, and never will be, with three exceptions: the error matches
-// ErrUnknownOutcome, is a [*PartialError], or reports that the node itself has failed. One error can match
+// ErrUnknownOutcome, is a [*PartialError], or reports that the instance itself has failed. One error can match
 // several of these, so check ErrUnknownOutcome first:
 //
 //	switch err := m.Set(ctx, key, value); {
@@ -22,12 +22,11 @@ var (
 	// it, or wraps it, to report that the source has no such key. If [Map.GetOrLoad] was
 	// reloading an entry, it then removes that entry.
 	ErrNotFound = errs.ErrNotFound
-	// ErrClosed is returned when the cache is closing or closed, or its node has stopped after a
-	// failure.
+	// ErrClosed is returned when the cache is closing or closed, or its instance has stopped after a failure.
 	ErrClosed = errs.ErrClosed
-	// ErrNoLeader is returned when this node did not find a leader in time. Writes, and reads that
-	// need a leader, return it immediately while the quorum is lost; see [Stats].QuorumLost.
-	// [Cache.WaitReady] does not return it if the other nodes have a leader, or reject this one.
+	// ErrNoLeader is returned when this instance did not find a leader in time. Writes, and reads that need a
+	// leader, return it immediately while the quorum is lost; see [Stats].QuorumLost. [Cache.WaitReady] does
+	// not return it if the other instances have a leader, or reject this one.
 	ErrNoLeader = errs.ErrNoLeader
 	// ErrTimeout is returned when an operation timed out, or its context was canceled.
 	ErrTimeout = errs.ErrTimeout
@@ -42,14 +41,14 @@ var (
 	// ErrMapMismatch is returned when a map exists with another kind or key type, or when a stored
 	// value has another [SchemaVersion] or does not fit into the map's value type.
 	ErrMapMismatch = errs.ErrMapMismatch
-	// ErrRemoved is returned when the cluster removed this node during a write: it was unreachable
-	// for too long, an operator removed it, or another process uses its address. The node rejoins. The
-	// error also matches ErrUnknownOutcome.
+	// ErrRemoved is returned when the cluster removed this instance during a write: it was unreachable for too
+	// long, an operator removed it, or another process uses its address. The instance rejoins. The error also
+	// matches ErrUnknownOutcome.
 	ErrRemoved = errs.ErrRemoved
-	// ErrStale is returned when a read with [MaxStaleness] could not confirm in time, with a quorum,
-	// that this node's state is recent enough.
+	// ErrStale is returned when a read with [MaxStaleness] could not confirm in time, with a quorum, that this
+	// instance's state is recent enough.
 	ErrStale = errs.ErrStale
-	// ErrAborted is returned when this node could not complete a [Map.Snapshot]. A new one may succeed.
+	// ErrAborted is returned when this instance could not complete a [Map.Snapshot]. A new one may succeed.
 	ErrAborted = errs.ErrAborted
 	// ErrRejected is returned when the cluster does not permit a request, such as [Cluster.Remove] of a live
 	// member, or that of a client with a wrong secret. Nothing was changed.

@@ -21,14 +21,9 @@ import (
 //   - values: [SchemaVersion], [Codec], [CopyOnRead] and [TagsFunc];
 //   - consistency: [WaitForAll], [Consistency] and [MaxStaleness].
 //
-// TTL (or MaxIdle in its place), MaxEntries, MaxBytes and EvictionPolicy are replicated: the cluster keeps
-// one value of each per map. The other options apply only to calls through the returned map.
-//
-// Opening a map declares its replicated options for the life of the process. If members disagree, as during a
-// deployment, the last declaration by a current member wins, and [Cluster.Problems] reports
-// map_options_mismatch. Within one process, the last value wins too, and a warning is logged. An option
-// returns to its default if members have the map open and none of them declares it. A map that no member has
-// open keeps its options.
+// The cluster keeps one TTL or MaxIdle, MaxEntries, MaxBytes and EvictionPolicy per map. If instances disagree,
+// as during a deployment, the one that declared its value last wins while it is a member. The other options
+// apply only to calls through the returned map.
 type MapOption interface{ applyMap(*kv.MapOptions) error }
 
 // A WriteOption configures a single write. The only one is [TTL].
@@ -69,17 +64,11 @@ func (t TTL) applyMap(s *kv.MapOptions) error {
 //
 //	imdgo.TTLFunc(func(_ string, t Token) time.Duration { return time.Until(t.Expiry) })
 //
-// f applies to every value that is written, loaded or refreshed through this map without a TTL of its own.
-// Update applies it to the new value. Increment calls f(key, delta), and an existing entry keeps its expiry.
-// If the map also has a [TTL], that is the upper bound, and applies to writes that do not run f, such as an
-// operator's. [WithDefaultTTL] is not a bound.
+// f applies to every value that is written or loaded without a TTL of its own. The map's [TTL], if any, is the
+// upper bound. Unlike TTL(0), a result of zero or less means that the value is not cached: GetOrLoad still
+// returns it, Set removes the previous entry, and conditional writes, Update and Increment return [ErrInvalid].
 //
-// Unlike TTL(0), a result of zero or less means that the value is not cached. GetOrLoad still returns it, Set
-// and SetMany return nil, and a previous entry is removed. SetIfAbsent, SetIfVersion, Update and Increment
-// return [ErrInvalid] and change nothing, whether or not the entry exists.
-//
-// f runs on the writing node, and must be safe for concurrent use. If it panics, so does the caller. Opening
-// the map returns ErrInvalid if f is nil, if K and V are not the map's types, or if the map has [MaxIdle].
+// f must be safe for concurrent use, and K and V must be the map's types.
 func TTLFunc[K Key, V any](f func(K, V) time.Duration) MapOption {
 	if f == nil {
 		return ttlFunc{}
@@ -103,20 +92,11 @@ func (o ttlFunc) applyMap(s *kv.MapOptions) error {
 //
 //	imdgo.TagsFunc(func(_ string, o Order) []string { return []string{"customer/" + o.CustomerID} })
 //
-// Adding TagsFunc to a map hides its existing entries, sessions included, even under the same
-// [SchemaVersion]: the map treats an entry that was written without TagsFunc as absent. Changing the tags
-// that f returns needs a new SchemaVersion, because existing entries keep theirs.
+// Adding TagsFunc to a map hides its existing entries, sessions included. Changing the tags that f returns
+// needs a new [SchemaVersion], because existing entries keep theirs.
 //
-// A write replaces the tags of its entry, and Update applies f to its new value. Increment tags a new entry
-// with f(key, delta), and otherwise keeps the tags, as Expire and Persist do. Tags cannot be read back.
-//
-// An entry has at most 1,024 distinct tags of up to 64 KiB. A write returns [ErrInvalid] for an empty tag,
-// and [ErrTooLarge] beyond those limits. GetOrLoad returns such a value without storing it, and logs the
-// event load_store_failed.
-//
-// f runs on the writing node, and must be safe for concurrent use. If it panics, so does the caller. imdgo
-// neither modifies nor retains its result. Opening the map returns ErrInvalid if f is nil, or if K and V are
-// not the map's types.
+// f must be safe for concurrent use, and K and V must be the map's types. A write returns [ErrInvalid] for an
+// empty tag, and [ErrTooLarge] for more than 1,024 tags. GetOrLoad returns such a value without storing it.
 func TagsFunc[K Key, V any](f func(K, V) []string) MapOption {
 	if f == nil {
 		return tagsFunc{}
@@ -135,28 +115,17 @@ func (o tagsFunc) applyMap(s *kv.MapOptions) error {
 }
 
 // Codec returns a [MapOption] that encodes parts of the map's values with the given functions. Use it for types
-// that [OpenMap] rejects and that you cannot change. Such a part returns as unmarshal decodes it.
+// that [OpenMap] rejects and that you cannot change; see docs/types.md.
 //
 //	imdgo.Codec(proto.Marshal, proto.Unmarshal) // protobuf messages, at any depth
 //	imdgo.Codec(json.Marshal, json.Unmarshal)   // the whole value
 //
-// T is a pointer or an interface. The codec applies to each outermost part of the value whose pointer is
-// assignable to T, but not inside an any. If several codecs match a part, the first one wins. A struct that
-// embeds an implementation of T does not match: the codec applies to the embedded field, and the other fields are
-// kept. Opening the map returns [ErrInvalid] if the codec matches nothing, or if a function is nil.
+// T is a pointer or an interface, and the codec applies to each part whose pointer is assignable to T. Such a
+// part returns as unmarshal decodes it: JSON, for example, drops unexported fields and those tagged json:"-".
+// Set a new [SchemaVersion] when you change what a codec writes.
 //
-// imdgo stores nil pointers itself, and passes unmarshal a pointer to a zero value, and a copy of the bytes that
-// it may keep. Both functions must be safe for concurrent use. If marshal fails, the write returns ErrInvalid. If
-// unmarshal fails or panics, Get misses and GetEntry returns [ErrMapMismatch]. In both cases, GetOrLoad returns
-// the loaded value without caching it, and counts it in [Stats].LoadStoreErrors.
-//
-// encoding/json drops unexported fields and those tagged json:"-", such as password hashes or the extra fields of
-// an oauth2.Token. It returns empty slices and maps with omitempty as nil, replaces invalid UTF-8, and in an any,
-// turns numbers into float64 and structs into maps.
-//
-// The derived [SchemaVersion] records where a codec applies, and follows the fields of that part that are exported
-// or have a tag, as in both of protobuf's APIs. It cannot tell two codecs apart, and does not look into an
-// interface, such as a oneof. Set a new version when you change either.
+// Both functions must be safe for concurrent use, and unmarshal may keep its bytes. If marshal fails, the write
+// returns [ErrInvalid]. If unmarshal fails, Get misses.
 func Codec[T any](marshal func(T) ([]byte, error), unmarshal func([]byte, T) error) MapOption {
 	if marshal == nil || unmarshal == nil {
 		return codec{}
@@ -178,8 +147,8 @@ func (c codec) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// CopyOnRead returns a [MapOption] that gives every caller a value of its own, from every read and load, so that
-// it may modify the value. Without it, the callers on a node share decoded values.
+// CopyOnRead returns a [MapOption] that gives every caller a value of its own, from every read and load, so
+// that it may modify the value. Without it, the callers on an instance share decoded values.
 //
 // Each read then decodes the value, and allocates its slices, maps and pointers.
 func CopyOnRead() MapOption { return copyOnRead{} }
@@ -191,14 +160,12 @@ func (copyOnRead) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// WaitForAll returns a [MapOption] that makes each write through this map wait until all connected instances have
-// applied it, so that a plain Get on any of them sees it. Use it for sessions and other entries that the next request
-// may read on another instance. It covers Set, Delete, Update and all other writes, but neither loaded values nor the
-// renewals of [MaxIdle].
+// WaitForAll returns a [MapOption] that makes each write through this map wait until all connected instances
+// have applied it, so that a plain Get on any of them sees it. Use it for sessions and other entries that the
+// next request may read on another instance. It does not cover loaded values.
 //
-// The wait adds up to two round trips. As in [Map.Invalidate], it lasts at most a second, ends when the context is
-// done, and never fails the write. An instance that does not respond delays writes once, and is then skipped until it
-// has caught up. Until then, it serves old values, unless you bound that with [MaxStaleness].
+// The wait adds up to two round trips. It lasts at most a second, and never fails the write. An instance that
+// does not respond is skipped, and serves old values until it has caught up; [MaxStaleness] bounds that.
 //
 // Open the map with WaitForAll on every instance that writes it. [OpenPartitionedMap] returns [ErrInvalid] for this
 // option.
@@ -211,26 +178,17 @@ func (waitForAll) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// SchemaVersion is a [MapOption] that names the version of a map's value type. A program reads only values
-// that were written with the same version.
+// SchemaVersion is a [MapOption] that names the version of a map's value type. A program reads only values that
+// were written with the same version. For any other, Get misses, GetOrLoad loads, and GetEntry, Update and
+// Increment return [ErrMapMismatch].
 //
 // By default, the version is derived from the names and kinds of the type's fields, so a release that changes
 // them starts with misses. That suits data that can be reloaded. For other data, such as sessions, set a
 // version from the first release, and keep it while fields are only added or removed: unknown fields are then
 // skipped, and missing ones are zero. Change it when a field is renamed or changes its meaning.
 //
-// The derived version cannot see into a type with its own marshaler, so set a version when such an encoding
-// changes. Maps of any without a codec, and the management API, ignore versions.
-//
-// # Entries with another version
-//
-// For Get, GetMany, TTL, All, Snapshot and Watch, such an entry does not exist, and GetOrLoad loads.
-// GetEntry, Update and Increment return [ErrMapMismatch]. The error names the stored version, even a derived
-// one; open the map with that number to read those entries. All other writes act on the key, whatever it
-// holds. The node reports the event and the problem schema_mismatch.
-//
-// While two releases run side by side, GetOrLoad leaves the other's entry in place, and keeps its own value
-// on this node. So both get hits, and an invalidation from either reaches both. See docs/deploying.md.
+// The derived version cannot see into an interface or a type with its own marshaler, so set a version when such
+// an encoding changes. Maps of any without a codec ignore versions. See docs/deploying.md.
 type SchemaVersion uint32
 
 func (v SchemaVersion) applyMap(s *kv.MapOptions) error {
@@ -272,14 +230,8 @@ func (m MaxBytes) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// An EvictionPolicy is a [MapOption] that decides which of a map's entries are evicted first. The default,
-// [S3FIFO], suits most maps.
-//
-// Expired entries are removed first. After that, the leader selects the victims, using the reads of all
-// nodes. Maps compete for the memory budget, and one whose entries are evicted without being read yields to
-// the others.
-//
-// Changing the policy of a large map briefly pauses writes.
+// An EvictionPolicy is a [MapOption] that decides which of a map's entries are evicted first, based on the
+// reads of all instances. The default, [S3FIFO], suits most maps.
 type EvictionPolicy uint8
 
 // The eviction policies.
@@ -326,18 +278,12 @@ func (p *EvictionPolicy) UnmarshalText(text []byte) error {
 }
 
 // MaxIdle is a [MapOption] that expires entries when they have not been used for the given duration d, which
-// must be positive. Use it instead of a [TTL] for sessions that last while their user is active. On a node
-// that reaches a leader, a use keeps the entry for at least d, and for at most 4/3 d plus the latency of a
-// write.
-//
-// Successful writes and the hits of Get, GetMany, GetEntry, GetOrLoad and GetOrLoadMany count as uses. TTL,
-// All, Snapshot, Watch, reads of the management API and reads that cannot decode the value do not.
-//
-// Reads renew entries in the background, with a few shared writes per d. A renewal cannot revive an expired
-// entry, so a read after more than d may still hit, yet come too late to keep the entry.
+// must be positive. Use it instead of a [TTL] for sessions that last while their user is active. Writes and
+// lookups of a value count as uses; iterations do not. On an instance that reaches a leader, a use keeps the
+// entry for d to about 4/3 d.
 //
 // MaxIdle excludes TTL and [TTLFunc]: Expire, Persist and writes with a TTL return [ErrInvalid], and
-// [WithDefaultTTL] does not apply. Open the map with the same MaxIdle on all nodes.
+// [WithDefaultTTL] does not apply. Open the map with the same MaxIdle on all instances.
 type MaxIdle time.Duration
 
 func (d MaxIdle) applyMap(s *kv.MapOptions) error {
@@ -349,27 +295,18 @@ func (d MaxIdle) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
-// RefreshAfter is a [MapOption] that reloads values in the background, so that the callers of a popular key
-// do not wait for a load. If GetOrLoad or GetOrLoadMany finds a value that is older than roughly this
-// duration, it returns the value immediately, and normally one node reloads it. The age counts from the last
-// load or Set.
+// RefreshAfter is a [MapOption] that reloads values in the background, so that the callers of a popular key do
+// not wait for a load. If GetOrLoad finds a value that is older than roughly this duration, it returns the
+// value immediately, and normally one instance reloads it. The map needs a longer [TTL], or [TTLFunc].
 //
 //	imdgo.OpenMap[string, Rate](cache, "rates", imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Minute))
-//
-// The duration must be positive, and the map needs a longer [TTL], or [TTLFunc] in place of a TTL.
 //
 // A refresh runs after its caller has returned, so no load of such a map, not even the first, sees the values
 // of the caller's context. Put whatever the load needs, such as a tenant, into the key.
 //
-// A refresh removes the entry if the load function returns an error that matches [ErrNotFound], omits the key
-// in GetOrLoadMany, or returns a value that is too large or that TTLFunc does not cache. It never overwrites
-// or removes a newer value, and never resurrects a deleted entry.
-//
-// After any other error, or a panic, the entry stays until it expires, and the node logs the event
-// refresh_failed. Later calls on that node try again, after a pause that grows to at most 30 s.
-//
-// If an invalidation may have been lost, GetOrLoad waits for the reload, as in any map. But if that fails, or
-// takes half of the caller's time, the call returns the old value.
+// A refresh that returns [ErrNotFound] removes the entry. After any other error, the entry stays until it
+// expires. So while the source is slow or down, GetOrLoad can return an old value even after a lost
+// invalidation.
 type RefreshAfter time.Duration
 
 func (d RefreshAfter) applyMap(s *kv.MapOptions) error {

@@ -45,8 +45,8 @@ func newConfig(opts []Option) (*config.Config, error) {
 // With a Config, New accepts a port that other machines can reach even without [WithSecret],
 // [WithTLS] or [WithInsecure], and only logs a warning.
 type Config struct {
-	// Members lists the addresses of all nodes, including this one, as for [WithMembers]. If it is
-	// empty, the cache is a single node.
+	// Members lists the addresses of all instances, including this one, as for [WithMembers]. If it is empty,
+	// the cache is a single instance.
 	Members []string
 	// LogLevel selects a logger that writes to standard error, and sets its level: trace, debug,
 	// info, warn, error or off. It is ignored if Logger is set.
@@ -77,26 +77,16 @@ func (c *Config) apply(s *config.Config) error {
 	return nil
 }
 
-// WithMemoryPercent sets the memory budget to a percentage of the application's memory. It must be greater
-// than 0 and at most 100. The default is 20. For a fixed size, use [WithMemoryBytes].
-//
-// The application's memory is the smallest of GOMEMLIMIT, the container's limit and the machine's memory, and
-// the budget follows it when it changes. Each cache has a budget of its own, so create one per process; New
-// warns if several are unsafe together.
+// WithMemoryPercent sets the memory budget to a percentage of the smallest of GOMEMLIMIT, the container's limit
+// and the machine's memory. It must be greater than 0 and at most 100. The default is 20. For a fixed size, use
+// [WithMemoryBytes].
 //
 // The budget covers keys, values, the index, decoded values, and, without a data directory, the Raft log. A
-// write that does not fit evicts other entries, the same ones on all nodes; see [EvictionPolicy]. All nodes
-// therefore use the smallest budget in the cluster, and [Stats] names its node.
+// write that does not fit evicts the same entries on all instances, so the smallest budget in the cluster
+// applies.
 //
-// The garbage collector needs headroom beyond the budget: with the default GOGC, the heap grows to about
-// twice the live data. If the budget exceeds 20 % of the container's memory, set GOMEMLIMIT to 90 % of the
-// container's limit. New logs a warning if the process could run out of memory before the cache reaches its
-// budget.
-//
-// A node that has fallen far behind receives a snapshot from the leader. If that does not fit beside its old
-// entries, the node drops those first: until the snapshot is installed, its local reads miss, and its writes
-// and linearizable reads block. A node that the quorum needs keeps both, and temporarily uses up to twice its
-// budget. See docs/memory.md for more on sizing.
+// With the default GOGC, the heap grows to about twice the live data. If the budget exceeds 20 % of the
+// container's memory, set GOMEMLIMIT to 90 % of the container's limit; see docs/memory.md.
 func WithMemoryPercent(percent float64) Option {
 	return option(func(s *config.Config) error {
 		if !(percent > 0 && percent <= 100) { // also rejects NaN
@@ -120,8 +110,8 @@ func WithMemoryBytes(bytes int64) Option {
 	})
 }
 
-// WithDefaultTTL sets the TTL of entries that this node writes if neither the write nor the map
-// specifies one. The default is 0, which means that they do not expire.
+// WithDefaultTTL sets the TTL of entries that this instance writes if neither the write nor the map specifies
+// one. The default is 0, which means that they do not expire.
 func WithDefaultTTL(d time.Duration) Option {
 	return option(func(s *config.Config) error {
 		if d < 0 {
@@ -152,9 +142,9 @@ func WithTimeout(d time.Duration) Option {
 // which delays all other writes while it is replicated.
 const maxMaxValueSize = 16 << 20
 
-// WithMaxValueSize limits the size of an encoded value that this node writes, in bytes. The default
-// is 1 MiB, and the maximum is 16 MiB. The smallest memory budget in the cluster may impose a lower
-// limit; see [Map.SetMany].
+// WithMaxValueSize limits the size of an encoded value that this instance writes, in bytes. The default is
+// 1 MiB, and the maximum is 16 MiB. The smallest memory budget in the cluster may impose a lower limit; see
+// [Map.SetMany].
 func WithMaxValueSize(bytes int) Option {
 	return option(func(s *config.Config) error {
 		if bytes <= 0 || bytes > maxMaxValueSize {
@@ -165,31 +155,16 @@ func WithMaxValueSize(bytes int) Option {
 	})
 }
 
-// WithDataDir persists the cache in dir, so that acknowledged writes survive even if all nodes stop or crash
-// together. Use it for entries that cannot be reloaded. Entries continue to expire while the nodes are down.
+// WithDataDir persists the cache in dir, so that acknowledged writes survive even if all instances crash
+// together. A write then returns once a quorum has synced it to disk. Use it for entries that cannot be
+// reloaded: after a full stop of over a minute, [Map.GetOrLoad] normally reloads its values anyway.
 //
-// It does not keep loaded values warm: after a full stop of over a minute, [Map.GetOrLoad] reloads them,
-// unless the map has a longer [MaxStaleness]. And a member that crashes and stays down causes a reload of the
-// keys in use every minute, until it is removed; see [WithDeadMemberTimeout].
+// Set it on all instances or on none. Each needs a stable address, and its own directory on a local disk with
+// room for eight times the memory budget. New creates the directory if necessary, and fails if it is corrupt or
+// belongs to another address; see docs/configuration.md. To retire an instance, call [Cache.Leave].
 //
-// Set it on all nodes or on none. Each node needs its own directory on a local disk, which New creates if
-// necessary. Allow eight times the memory budget. On a full disk, a node rejects writes or stops, and loses
-// no acknowledged write.
-//
-// A directory belongs to the address under which its node joined, so the port must not be 0, and a dns: or srv: seed
-// needs [WithAdvertiseAddr]. A host name may resolve to a new IP address, and a cache without a port has no address.
-//
-// Reads are unaffected. A write returns once a quorum has synced it to disk, and concurrent writes share a
-// sync. Close keeps the node in the cluster; [Cache.Leave] removes it and empties the directory.
-//
-// New verifies the whole directory. If it is corrupt, belongs to another address, or needs a newer release, the error
-// says what to do. A node whose directory you remove rejoins, and receives all entries from the cluster. A running
-// node stops if it detects corruption; docs/design/limits.md has the details.
-//
-// Never restore a backup of the directory while other nodes are running. The cluster could lose acknowledged
-// writes, and imdgo cannot detect that.
-//
-// New returns [ErrInvalid] on architectures other than 386, amd64, arm, arm64, ppc64, ppc64le and s390x.
+// Never restore a backup of the directory while other instances are running. The cluster could lose
+// acknowledged writes, and imdgo cannot detect that.
 func WithDataDir(dir string) Option {
 	dir = strings.Clone(dir)
 	return option(func(s *config.Config) error {
@@ -207,10 +182,8 @@ func WithDataDir(dir string) Option {
 // WithLogger sets the logger. The default is the current [slog.Default], even if the program calls
 // [slog.SetDefault] after New; until it does, only warnings and errors are logged, to standard error.
 //
-// Messages of the Raft library are logged at level Debug, except for disk errors.
-//
 // The logger is called from a goroutine of its own, so it cannot delay the cache. If it falls far behind,
-// records are dropped and counted. [New] and [Cache.Close] wait for it to catch up, for at most a second.
+// records are dropped and counted.
 func WithLogger(l *slog.Logger) Option {
 	return option(func(s *config.Config) error {
 		if l == nil {
@@ -221,16 +194,16 @@ func WithLogger(l *slog.Logger) Option {
 	})
 }
 
-// A Network provides the connections between nodes. Addresses have the form host:port. If nothing listens
-// at an address, the error of Dial should wrap that of package net, or [syscall.ECONNREFUSED]: it tells the cluster
-// that a node has exited.
+// A Network provides the connections between instances. Addresses have the form host:port. If nothing listens
+// at an address, the error of Dial should wrap that of package net, or [syscall.ECONNREFUSED]: it tells the
+// cluster that an instance has exited.
 type Network interface {
 	Listen(addr string) (net.Listener, error)
 	Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
-// WithNetwork replaces TCP, for tests. Package imdgotest provides a Network with fault injection. A
-// node cannot detect its own address on such a network, so also set [WithBindAddr].
+// WithNetwork replaces TCP, for tests. Package imdgotest provides a Network with fault injection. An instance
+// cannot detect its own address on such a network, so also set [WithBindAddr].
 func WithNetwork(n Network) Option {
 	return option(func(s *config.Config) error {
 		if n == nil {

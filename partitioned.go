@@ -10,31 +10,28 @@ import (
 	"github.com/inelpandzic/imdgo/internal/loader"
 )
 
-// A PartitionedMap is a typed map whose entries are spread over the nodes. Use it instead of a [Map] if the
-// data does not fit on one node: its capacity grows with the cluster, but any call may take a network round
-// trip. Each entry is stored on two replicas by default; see [WithReplicationFactor]. It is safe for
-// concurrent use.
+// A PartitionedMap is a typed map whose entries are spread over the instances. Use it instead of a [Map] if the
+// data does not fit on one instance: its capacity grows with the cluster, but any call may take a network round
+// trip. Each entry is stored on two replicas by default; see [WithReplicationFactor]. It is safe for concurrent
+// use.
 //
-// Options, errors, and the types of keys and values are as for Map. The two kinds of maps cannot share a
-// name: the kind counts as part of the key type; see [Key].
+// Options, errors, and the types of keys and values are as for Map. The two kinds of maps cannot share a name.
 //
-// A node always reads its own writes, and its reads are monotonic. Other nodes may miss a write for a few
-// milliseconds, or longer during a fault; see [PartitionedMap.Get]. If all replicas of a partition are lost
-// together, its entries disappear as if they had been evicted; see [Cluster.Partitions].
+// An instance always reads its own writes. Others may miss a write for a few milliseconds, or longer during a
+// fault. If all replicas of a partition are lost together, its entries disappear as if they had been evicted.
 type PartitionedMap[K Key, V any] struct {
 	typed  kv.Typed[K, V]
 	loader loader.Typed[K, V]
 	kv     *kv.Partitioned
 }
 
-// PartitionKeyer is an optional interface for key types. Keys with the same PartitionKey are stored
-// in the same partition, so a SetMany of them is atomic. Keep each such group small, because it
-// must fit on one node. The method needs a value receiver.
+// PartitionKeyer is an optional interface for key types. Keys with the same PartitionKey are stored in the same
+// partition, so a SetMany of them is atomic. Keep each such group small, because it must fit on one instance.
+// The method needs a value receiver.
 type PartitionKeyer interface{ PartitionKey() string }
 
-// OpenPartitionedMap returns the partitioned map with the given name, which is 1 to 255 bytes long.
-// It declares the options in the background (see [MapOption]), and the first method call waits until
-// the partitions exist. It waits for other nodes only to change the type of an unused map; see [Key].
+// OpenPartitionedMap is like [OpenMap], but returns a partitioned map. The name must not be empty. The first
+// method call waits until the partitions exist.
 //
 // [MaxEntries] and [MaxBytes] are divided evenly among the partitions; see [WithPartitionCount]. If
 // a limit does not allow one entry per partition, OpenPartitionedMap or the first call returns
@@ -47,22 +44,21 @@ func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) 
 	return &PartitionedMap[K, V]{kv.NewTyped[K, V](&m.Map), loader.New[K, V](&m.Map, c.loads), m}, nil
 }
 
-// Get returns the value under key, from this node's replica if it holds one, and otherwise from
-// another node. It returns [ErrNotFound] if there is no entry with the map's [SchemaVersion], and
-// [ErrMapMismatch] if V cannot hold the value. Callers on this node may share the value, and must not
-// modify it, unless it is a []byte or the map has [CopyOnRead].
+// Get returns the value under key, from this instance's replica if it holds one, and otherwise from another
+// instance. It returns [ErrNotFound] if there is no entry with the map's [SchemaVersion], and [ErrMapMismatch]
+// if V cannot hold the value. Callers on this instance may share the value, and must not modify it, unless it
+// is a []byte or the map has [CopyOnRead].
 //
-// Get follows the map's consistency, as [PartitionedMap.GetEntry] does without options. By default,
-// it may miss another node's write for a few milliseconds, or longer during a fault. With [Linearizable] or
+// Get follows the map's consistency, as [PartitionedMap.GetEntry] does without options. By default, it may miss
+// another instance's write for a few milliseconds, or longer during a fault. With [Linearizable] or
 // [MaxStaleness] on the map, every call takes a round trip to a quorum of the partition.
 func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
 	v, err := m.typed.Find(ctx, key)
 	return v, m.kv.Wrap("getting entry", err)
 }
 
-// GetMany is [PartitionedMap.Get] for several keys, with one request per node. The result omits
-// missing keys, and values that V cannot hold. It is not a snapshot: it may contain only part of a
-// concurrent SetMany.
+// GetMany is [PartitionedMap.Get] for several keys, with one request per instance. The result omits missing
+// keys, and values that V cannot hold. It is not a snapshot: it may contain only part of a concurrent SetMany.
 func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V, error) {
 	values, err := m.typed.ReadMany(guard.Context(ctx), keys)
 	if err != nil {
@@ -71,8 +67,8 @@ func (m *PartitionedMap[K, V]) GetMany(ctx context.Context, keys ...K) (map[K]V,
 	return values, nil
 }
 
-// GetEntry is like [Map.GetEntry], except that an [Eventual] read contacts another node if this one
-// holds no replica, and that [MaxStaleness] costs as much as [Linearizable].
+// GetEntry is like [Map.GetEntry], except that an [Eventual] read contacts another instance if this one holds
+// no replica, and that [MaxStaleness] costs as much as [Linearizable].
 func (m *PartitionedMap[K, V]) GetEntry(ctx context.Context, key K, opts ...ReadOption) (Entry[V], error) {
 	v, hit, err := m.typed.GetEntry(ctx, key, readOptions(opts))
 	return newEntry(v, m.kv.Meta(&hit.Entry)), m.kv.Wrap("reading entry", err)
@@ -141,11 +137,9 @@ func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
 	return partial[K](m.kv, m.kv.Delete(guard.Context(ctx), m.typed.Keys(keys)))
 }
 
-// Invalidate removes cached copies of data that has changed at its source. See [Map.Invalidate].
-// It waits only until the partitions have committed the removal, so other instances may lag by milliseconds,
-// or longer during a fault. Partitions retry independently, so one that is unavailable delays only its own keys, and
-// invalidations keep their order only within a partition. A node that is joining the cluster, or has missed the
-// move of a partition, sends the removals once it has caught up.
+// Invalidate is like [Map.Invalidate], but waits only until the partitions have committed the removal. Other
+// instances may lag by milliseconds, or longer during a fault. Invalidations keep their order only within a
+// partition.
 func (m *PartitionedMap[K, V]) Invalidate(ctx context.Context, keys ...K) error {
 	return m.kv.Invalidate(guard.Context(ctx), m.typed.Keys(keys))
 }
@@ -183,15 +177,12 @@ func (m *PartitionedMap[K, V]) Clear(ctx context.Context) error {
 	return partial[K](m.kv, m.kv.Clear(guard.Context(ctx)))
 }
 
-// GetOrLoad returns the value under key. On a miss, or if V cannot hold the stored value, it calls load, and
-// stores and returns the result. It works like [Map.GetOrLoad], with these differences:
+// GetOrLoad returns the value under key. On a miss, it calls load, and caches and returns the result. See
+// [Map.GetOrLoad].
 //
-//   - Partitions apply invalidations independently, so their order holds only within one. A call from within a
-//     load function therefore skips the cache, and so does every GetOrLoad within load. A plain Get is not
-//     protected: do not use it to build a cached value from or for a partitioned map.
-//   - It waits up to a second for each response of a partition, to outlast an election, unless the map is
-//     [Linearizable]. No wait takes more than a third of the time that the call has left.
-//   - It waits up to 100 ms for the loaded value to be stored.
+// Partitions apply invalidations independently, so a value that is built from another cached value could stay
+// stale. A call from within a load function therefore skips the cache, and so does every GetOrLoad within load.
+// A plain Get is not protected: do not use it to build a cached value from or for a partitioned map.
 func (m *PartitionedMap[K, V]) GetOrLoad(ctx context.Context, key K, load func(context.Context, K) (V, error),
 	opts ...WriteOption) (V, error) {
 	return m.loader.Load(ctx, key, load, writeOptions(opts))
