@@ -77,9 +77,6 @@ func HideValues() Option { return func(o *options) { o.hideValues = true } }
 //   - write, which can also modify entries and invalidate tags;
 //   - admin, which can also manage maps and members.
 //
-// A missing or invalid token yields status 401, or 429 after ten invalid tokens from one address in
-// a second.
-//
 // Changes to the file take effect within a second. While the file is unreadable, malformed, without
 // tokens or larger than 64 KiB, every request that needs a token fails with status 503, and the cache
 // logs an error that names the file.

@@ -51,8 +51,6 @@ func WithDataDirs(dir string) Option { return func(s *settings) { s.dataDir = di
 // t.Fatal on failure, so they must be called from the goroutine running the test. Node, Kill, Stop,
 // Leave and Restart also call t.Fatal if they are misused, for example with an unknown name.
 //
-// # Cleanup
-//
 // When the test finishes, the Cluster heals the network, waits for the running nodes to converge,
 // and closes them. The test fails if their replicated maps still differ after 30 seconds. If the test
 // has failed for any reason, the Cluster prints the last 4000 lines of the nodes' logs.
