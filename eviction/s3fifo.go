@@ -8,21 +8,7 @@ package eviction
 // one that is read three times in a burst and never again stays for several passes. Entries evicted from the
 // small queue are remembered as ghosts, and may be admitted directly to the main queue if they return.
 //
-// # Differences from the paper
-//
-// The published algorithm gets no hits when a workload loops over more entries than the cache holds, and it
-// fixes the size of the small queue. This implementation differs as follows:
-//
-//   - While the cache is growing, entries are promoted without being read, so a loop fills the main queue and
-//     gets hits there. As a side effect, if nothing is ever read, the main queue keeps the earliest entries
-//     and the small queue the latest.
-//   - A returning entry is admitted to the main queue only if it was absent for less time than the oldest
-//     entry there has been queued. Otherwise it reenters the small queue. This rule comes from LIRS (Jiang
-//     and Zhang, SIGMETRICS 2002).
-//   - The size of the small queue adapts to the workload.
-//   - Entries that cost much less than the average get additional passes.
-//   - Queue sizes are measured in cost rather than entries, so a few large new entries cannot flush the main
-//     queue.
+// The package comment lists the differences from the paper.
 type S3FIFO[E Item[E]] struct {
 	base[E]
 	small, main list[E]
