@@ -72,7 +72,7 @@ func TestEveryMethodHasAnExample(t *testing.T) {
 // TestDocCommentsAreShort checks the comments of the exported declarations of all public packages, including the
 // modules in contrib. Details that do not fit belong in docs/design/limits.md.
 func TestDocCommentsAreShort(t *testing.T) {
-	const maxLines = 25
+	const maxLines = 15
 	files, _ := filepath.Glob(filepath.Join(root, "contrib/*/*.go")) // the pattern is valid
 	files = slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") })
 	_, ours := listPackages(t)
