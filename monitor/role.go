@@ -21,7 +21,7 @@ const (
 	RoleLeader
 	// RoleNonVoter is a member that replicates the leader's log but does not vote. A new member is a
 	// non-voter until it has caught up. It remains one while the cluster has enough voters (see
-	// WithMaxVoters), or if it is not eligible to vote (see WithMembers and WithBootstrapQuorum).
+	// WithMaxVoters), or if it is not eligible to vote (see docs/configuration.md).
 	RoleNonVoter
 	// RoleClosed means that the cache is closed or in client mode, or its node has stopped after a failure.
 	RoleClosed
