@@ -31,11 +31,11 @@ func (r *reader) mayNeedReload(e *store.Entry, v *store.Value) bool {
 
 // InDoubt reports whether GetOrLoad must reload a value of shard s that was stored at the given time.
 func (m *Map) InDoubt(s *Shard, key string, stored int64) bool {
-	return m.Store.node.Expired(m.DoubtFrom(s, key, stored))
+	return m.Store.node.Expired(m.doubtFrom(s, key, stored))
 }
 
-// DoubtFrom returns the time from which [Map.InDoubt] is true unless further check-ins arrive, or 0 for never.
-func (m *Map) DoubtFrom(s *Shard, key string, stored int64) int64 {
+// doubtFrom returns the time from which [Map.InDoubt] is true unless further check-ins arrive, or 0 for never.
+func (m *Map) doubtFrom(s *Shard, key string, stored int64) int64 {
 	if m.Store.checkIns == nil {
 		return 0
 	}

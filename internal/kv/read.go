@@ -207,7 +207,7 @@ func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit
 		if _, foreign := err.(schemaError); foreign {
 			continue // treated as a miss; decode has already counted the mismatch
 		} else if errors.Is(err, errs.ErrMapMismatch) {
-			m.Checker.WarnUnreadable(err)
+			m.Checker.warnUnreadable(err)
 		} else if errors.Is(err, errs.ErrTimeout) { // the renewal queue of this partition is full
 			failed = cmp.Or(failed, err)
 		} else if err != nil && err != errs.ErrNotFound {

@@ -22,7 +22,7 @@ type Schema struct {
 	Plan      *value.Plan // set by apply, because it depends on the map's codecs
 
 	// SchemaVersion is the version of the value type. It is meaningful only if Versioned is set, and is
-	// registered with the cluster when the map is opened; see [SchemaChecker.SchemaInUse].
+	// registered with the cluster when the map is opened; see [SchemaChecker.IsContested].
 	SchemaVersion uint32
 	Versioned     bool
 
@@ -106,15 +106,12 @@ func (c *SchemaChecker) ignores(f command.Format) bool {
 	return true
 }
 
-// SchemaInUse reports whether a running process has the map open with this schema version.
-func (c *SchemaChecker) SchemaInUse(version uint32) bool { return c.opened.SchemaInUse(version) }
-
 // IsContested reports whether e has another schema version, and a running process still uses that version, as during
 // a rolling upgrade. A load must not replace such an entry, or the old and new releases of the application
 // would keep replacing each other's values. An entry that only lacks the mark is not contested, because its writer
 // can read the replacement.
 func (c *SchemaChecker) IsContested(e group.Entry) bool {
-	return e.Found() && !c.format.SharesSchema(e.Format) && c.SchemaInUse(e.Format.Schema())
+	return e.Found() && !c.format.SharesSchema(e.Format) && c.opened.SchemaInUse(e.Format.Schema())
 }
 
 // Adapt returns a stored value in the map's own encoding. It fails for a foreign value.
@@ -172,9 +169,9 @@ func (c *SchemaChecker) noteMismatch(e schemaError) {
 	}
 }
 
-// WarnUnreadable records that a read skipped an entry, because the entry is foreign or does not decode into
+// warnUnreadable records that a read skipped an entry, because the entry is foreign or does not decode into
 // the map's value type. It logs at most once a minute.
-func (c *SchemaChecker) WarnUnreadable(err error) {
+func (c *SchemaChecker) warnUnreadable(err error) {
 	if e, ok := err.(schemaError); ok {
 		c.noteMismatch(e)
 	} else if values := c.valueType.String(); c.logLimiter.Allow(c.name + "\n" + values) {

@@ -161,7 +161,7 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 	if shared, ok := t.sharedValue(found).(*decodedAs[V]); ok {
 		*v = shared.value
 	} else if err := t.decodeAndShare(t.table, found, v); err != nil {
-		t.m.Checker.WarnUnreadable(err)
+		t.m.Checker.warnUnreadable(err)
 		return t.getPending(k, v)
 	}
 
@@ -231,7 +231,7 @@ func (t *Typed[K, V]) TTL(key K) (time.Duration, bool) {
 	// Check that the value decodes. A raw value in the map's own format always does.
 	if e.Found() && (t.codec.Plan.Encoding() != value.Raw || e.Format != t.format) {
 		if _, err := t.decode(t.m.local, &e); err != nil {
-			t.m.Checker.WarnUnreadable(err)
+			t.m.Checker.warnUnreadable(err)
 			return 0, false
 		}
 	}
@@ -380,7 +380,7 @@ func (t *Typed[K, V]) Range(w Walk, yield func(K, V) bool) error {
 		}
 		v, err = t.decode(w.decodeCache, &e)
 		if err != nil {
-			t.m.Checker.WarnUnreadable(err)
+			t.m.Checker.warnUnreadable(err)
 		}
 		return err == nil
 	}, func() bool { return yield(key, v) })
@@ -507,7 +507,7 @@ func decodeChanges[K value.Key, V, C any](t *Typed[K, V], changes []fsm.Change,
 		}
 		v, err := t.decodeShared(t.table, c.Entry, c.Value)
 		if err != nil {
-			t.m.Checker.WarnUnreadable(err)
+			t.m.Checker.warnUnreadable(err)
 			if c.Kind == fsm.Stored {
 				c.Kind = fsm.Deleted // Get misses the entry
 			}
