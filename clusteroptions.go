@@ -54,8 +54,8 @@ func WithMembers(addrs ...string) Option {
 // its commit and the call, the old value may stay until its TTL. A wrong secret returns [ErrRejected], and a wrong key
 // type [ErrMapMismatch]. [Cache.WaitReady] checks that a member accepts the client.
 //
-// GetOrLoad calls its function, and caches nothing. Other calls that can fail return [ErrClientMode]. [Map.Get] always
-// misses, so never consult a deny list, such as a map of revoked tokens, in a client.
+// GetOrLoad calls its function, and caches nothing. Other calls that can fail return [errors.ErrUnsupported].
+// [Map.Get] always misses, so never consult a deny list, such as a map of revoked tokens, in a client.
 func WithClientMode() Option {
 	return option(func(s *config.Config) error {
 		s.IsClient = true

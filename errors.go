@@ -32,7 +32,7 @@ var (
 	ErrTimeout = errs.ErrTimeout
 	// ErrUnknownOutcome is returned when a write was sent to a leader, but its result did not arrive
 	// in time, or before the quorum was lost. The write may have been applied, may be applied later,
-	// or may never be; it is applied at most once.
+	// or may never be; it is applied at most once, unless it is the removal of a client.
 	ErrUnknownOutcome = errs.ErrUnknownOutcome
 	// ErrTooLarge is returned when a key, a value or an operation exceeds its maximum size.
 	ErrTooLarge = errs.ErrTooLarge
@@ -57,8 +57,6 @@ var (
 	ErrDiverged = errs.ErrDiverged
 	// ErrInvalid is returned when an argument or an option is invalid. The error quotes it.
 	ErrInvalid = errs.ErrInvalid
-	// ErrClientMode is returned when a cache with [WithClientMode] gets a call that only a member can serve.
-	ErrClientMode = errs.ErrClientMode
 )
 
 // DeleteEntry is returned by the function passed to [Map.Update] to remove the entry. It is never

@@ -28,9 +28,11 @@ var (
 	ErrRejected       = errors.New("imdgo: rejected")
 	ErrDiverged       = errors.New("imdgo: replicas have diverged")
 	ErrInvalid        = errors.New("imdgo: invalid")
-	ErrClientMode     = errors.New("imdgo: not available in client mode")
 	ErrDeleteEntry    = errors.New("imdgo: entry deletion requested")
 )
+
+// ErrClientMode is returned for a call that only a member can serve.
+var ErrClientMode = fmt.Errorf("imdgo: %w in client mode", errors.ErrUnsupported)
 
 // ErrOldMember is returned for an operation that needs a later protocol version than some member
 // supports. The operation was not applied. No operation of version 1 can return it.

@@ -1,6 +1,7 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,9 +21,11 @@ import (
 const (
 	// maxCalls limits the concurrent calls of a client, so that it takes only some of a member's connections.
 	maxCalls = transport.MaxClients / 4
-	// minDialTimeout and maxDialTimeout bound the result of dialTimeout.
-	minDialTimeout = 100 * time.Millisecond
-	maxDialTimeout = 2 * time.Second
+	// dialTimeout includes the handshake.
+	dialTimeout = 2 * time.Second
+	// maxAttemptDelay is how long an attempt runs before the next address is tried too. It exceeds the second in which a
+	// member waits for the others.
+	maxAttemptDelay = 1500 * time.Millisecond
 	// minBackoff and maxBackoff bound the delay after all members have failed.
 	minBackoff = 20 * time.Millisecond
 	maxBackoff = 500 * time.Millisecond
@@ -39,7 +42,7 @@ type Client struct {
 	dial  func(ctx context.Context, addr string) (net.Conn, error)
 	fail  func(error)
 	calls chan struct{} // a semaphore
-	first atomic.Int64  // the index of the address to try first: the one after the last that has failed
+	first atomic.Int64  // the index of the address to try first: the last that has succeeded
 }
 
 // NewClient returns a client that dials the seeds. fail receives panics.
@@ -74,10 +77,18 @@ func (c *Client) Remove(ctx context.Context, r Request) error {
 // A call is one call of a [Client].
 type call struct {
 	*Client
+	failures     map[string]error // by address
 	mayBeApplied bool
 }
 
-// send tries the members in turn until one succeeds, a retry is pointless, or ctx is done.
+// An outcome is the result of an attempt at one address.
+type outcome struct {
+	index   int // of the address
+	wasSent bool
+	err     error
+}
+
+// send tries the members until one succeeds, a retry is pointless, or ctx is done.
 func (c *call) send(ctx context.Context, r Request) error {
 	select {
 	case c.calls <- struct{}{}:
@@ -85,47 +96,61 @@ func (c *call) send(ctx context.Context, r Request) error {
 	case <-ctx.Done():
 		return errs.WithContext(ctx, errs.ErrTimeout)
 	}
-	failures := make(map[string]error) // by address
+	c.failures = make(map[string]error)
 	for backoff := minBackoff; ctx.Err() == nil; backoff = min(2*backoff, maxBackoff) {
 		addrs := c.seeds.Addresses(ctx, maxLookupAge)
-		first := int(c.first.Load())
-		rejections := 0
-		for n := 0; n < len(addrs) && ctx.Err() == nil; n++ {
-			i := (first + n) % len(addrs)
-			err := c.attempt(ctx, addrs[i], dialTimeout(ctx, len(addrs)), r)
-			if err == nil || isPermanent(err) {
-				return err
-			}
-			c.first.Store(int64(i + 1))
-			if ctx.Err() == nil || failures[addrs[i]] == nil { // an interrupted attempt tells less than the last one
-				failures[addrs[i]] = err
-			}
-			if transport.IsMismatch(err) {
-				rejections++
-			}
+		outcomes := c.tryAll(ctx, addrs, r)
+		for _, o := range outcomes {
+			c.record(addrs[o.index], o)
 		}
-		if rejections > 0 && rejections == len(addrs) {
-			return c.explain(fmt.Errorf("%w: no member accepts this client", errs.ErrRejected), failures)
+		if i := slices.IndexFunc(outcomes, outcome.isFinal); i >= 0 {
+			c.first.Store(int64(outcomes[i].index))
+			return outcomes[i].err
+		}
+		isRejected := slices.ContainsFunc(outcomes, outcome.isMismatch)
+		if isRejected && !slices.ContainsFunc(outcomes, outcome.foundMember) {
+			return c.explain(fmt.Errorf("%w: no member accepts this client", errs.ErrRejected))
 		}
 		wait.Sleep(ctx, backoff)
 	}
-	return c.explain(errs.WithContext(ctx, errs.ErrTimeout), failures)
+	return c.explain(errs.WithContext(ctx, errs.ErrTimeout))
 }
 
-// dialTimeout divides the remaining time, so that one of n addresses that drops packets leaves time for the others.
-func dialTimeout(ctx context.Context, n int) time.Duration {
+// tryAll tries each address once, until an outcome is final. As in RFC 8305, the next attempt starts when one fails or
+// takes long, and the earlier ones continue. A timeout instead could not tell a dead member from a slow link.
+func (c *Client) tryAll(ctx context.Context, addrs []string, r Request) []outcome {
 	deadline, _ := ctx.Deadline()
-	share := time.Until(deadline) / time.Duration(min(n, 3))
-	return min(max(share, minDialTimeout), maxDialTimeout)
+	delay := min(time.Until(deadline)/3, maxAttemptDelay)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	first := int(c.first.Load())
+	outcomes := make([]outcome, len(addrs))
+	var attempts panics.Group
+	started := 0
+	for ; started < len(addrs) && ctx.Err() == nil; started++ {
+		o := &outcomes[started]
+		o.index = (first + started) % len(addrs)
+		turn, endTurn := context.WithTimeout(ctx, delay)
+		attempts.Go(func() {
+			defer endTurn()
+			o.wasSent, o.err = c.attempt(ctx, addrs[o.index], r)
+			if o.isFinal() {
+				cancel()
+			}
+		})
+		<-turn.Done()
+	}
+	attempts.Wait()
+	return outcomes[:started]
 }
 
 // attempt sends r to one member.
-func (c *call) attempt(ctx context.Context, addr string, dialTimeout time.Duration, r Request) error {
+func (c *Client) attempt(ctx context.Context, addr string, r Request) (wasSent bool, err error) {
 	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	conn, err := c.dial(dialCtx, addr)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer conn.Close()
 	stop := panics.AfterDone(c.fail, ctx, func() { _ = conn.Close() })
@@ -135,13 +160,11 @@ func (c *call) attempt(ctx context.Context, addr string, dialTimeout time.Durati
 	if err == nil {
 		err = readResponse(conn)
 	}
-	wasDeclined := isPermanent(err) || errors.Is(err, errs.ErrNoLeader)
-	c.mayBeApplied = c.mayBeApplied || !wasDeclined
 	if err != nil {
-		return fmt.Errorf("member %s: %w", addr, err)
+		return true, fmt.Errorf("member %s: %w", addr, cmp.Or(ctx.Err(), err))
 	}
 	awaitClose(conn)
-	return nil
+	return true, nil
 }
 
 // awaitClose lets the member close the connection first. Otherwise each call would leave one of the client's ports in
@@ -151,16 +174,35 @@ func awaitClose(conn net.Conn) {
 	_, _ = conn.Read(make([]byte, 1))
 }
 
+func (o outcome) isFinal() bool    { return o.err == nil || isPermanent(o.err) }
+func (o outcome) isMismatch() bool { return transport.IsMismatch(o.err) }
+
+// foundMember reports whether the address belongs to the client's cluster, even if that member is busy.
+func (o outcome) foundMember() bool {
+	return o.wasSent || (errors.As(o.err, new(*transport.RejectedError)) && !o.isMismatch())
+}
+
 // isPermanent reports whether every member would return err.
 func isPermanent(err error) bool {
 	return errors.Is(err, errs.ErrMapMismatch) || errors.Is(err, errs.ErrTooLarge) || errors.Is(err, errs.ErrInvalid)
 }
 
+// record keeps what the call's error needs of an outcome.
+func (c *call) record(addr string, o outcome) {
+	wasDeclined := isPermanent(o.err) || errors.Is(o.err, errs.ErrNoLeader)
+	if o.wasSent && !wasDeclined {
+		c.mayBeApplied = true
+	}
+	if c.failures[addr] == nil || !errors.Is(o.err, context.DeadlineExceeded) { // a timeout tells the least
+		c.failures[addr] = o.err
+	}
+}
+
 // explain adds to err why each seed and each address has failed.
-func (c *Client) explain(err error, failures map[string]error) error {
+func (c *call) explain(err error) error {
 	all := []error{err, c.seeds.Unresolved()}
-	for _, addr := range slices.Sorted(maps.Keys(failures)) {
-		all = append(all, failures[addr])
+	for _, addr := range slices.Sorted(maps.Keys(c.failures)) {
+		all = append(all, c.failures[addr])
 	}
 	return errors.Join(all...)
 }

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -245,6 +246,29 @@ func TestClientDuringFaults(t *testing.T) {
 	})
 }
 
+func TestClientWithShortTimeout(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(c *imdgotest.Cluster){
+		"slow links": func(c *imdgotest.Cluster) {
+			for _, node := range threeNodes {
+				c.Delay("job", node, 200*time.Millisecond)
+			}
+		},
+		"the first address drops packets": func(c *imdgotest.Cluster) { c.Cut("job", "n1") },
+		"the first member hangs":          func(c *imdgotest.Cluster) { c.Cut("n1", "n2") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := imdgotest.NewCluster(t, 3)
+				ok(t, c.Leader().Cache.Cluster().TransferLeadership(ctx, "n2"))
+				fault(c)
+				ok(t, newClient(t, c, imdgo.WithTimeout(1600*time.Millisecond)).Delete("k"))
+				c.Heal()
+			})
+		})
+	}
+}
+
 // A portForward connects every dial to one address.
 type portForward struct {
 	imdgo.Network
@@ -278,6 +302,7 @@ func TestClientAuthentication(t *testing.T) {
 		forward := imdgo.WithNetwork(portForward{c.Net().Node("laptop"), "n2:6701"})
 		wantAccepted(t, c, newClient(t, c, secret, forward, imdgo.WithMembers("localhost:9000")))
 		wantRejected(t, newClient(t, c, imdgo.WithSecret(strings.Repeat("abcdefghij", 4))), "secret")
+		c.Cut("job", "n1") // a dead address does not hide the reason
 		wantRejected(t, newClient(t, c), "WithSecret")
 		wantRejected(t, newClient(t, c, secret, imdgo.WithClusterName("other")), "cluster name")
 	})
@@ -353,12 +378,15 @@ func TestClientServesNothingElse(t *testing.T) {
 		m := openIn(t, s, client)
 		wantResults(t, result(m.GetOrLoad(ctx, "k", loadValue("a"))), "a<nil>",
 			result(m.GetOrLoad(ctx, "k", loadValue("b"))), "b<nil>")
+		var noContext context.Context
+		_, err := m.GetOrLoad(noContext, "k", loadValue("c"))
+		wantErr(t, err, imdgo.ErrInvalid)
 		results := callAllMethods(ctx, m, "other")
 		for _, name := range []string{"GetOrLoad", "GetOrLoadMany", "Invalidate", "InvalidateAll", "Delete", "Clear"} {
 			ok(t, results[name])
 			delete(results, name)
 		}
-		wantErrors(t, results, "", imdgo.ErrClientMode)
+		wantErrors(t, results, "", errors.ErrUnsupported)
 
 		s.Isolate("job")
 		time.AfterFunc(time.Second, func() { ok(t, client.Close()) })
@@ -388,10 +416,11 @@ func TestClientServesNothingElse(t *testing.T) {
 	for _, err := range p.All(ctx) {
 		results["All"] = err
 	}
-	wantErrors(t, results, "", imdgo.ErrClientMode)
+	wantErrors(t, results, "", errors.ErrUnsupported)
 	wantResults(t, result(m.Get("k")), "0 false", result(m.TTL("k")), "0s false", result(m.Len()), "0",
 		result(client.Stats().ClusterName), "default", result(len(cluster.Metrics()) > 0), "true",
-		result(cluster.Members(), cluster.Maps(), cluster.Problems()), "[] [] []")
+		result(cluster.Members(), cluster.Maps(), len(cluster.Problems())), "[] [] 1")
+	wantErrText(t, results["Set"], "client mode")
 
 	// Shared startup code may also mount the management API.
 	response := httptest.NewRecorder()

@@ -15,7 +15,7 @@ import (
 // TestErrorsNameThePackage checks that all errors are distinct and start with the package name.
 func TestErrorsNameThePackage(t *testing.T) {
 	all := []error{imdgo.ErrNotFound, imdgo.ErrClosed, imdgo.ErrNoLeader, imdgo.ErrTimeout, imdgo.ErrUnknownOutcome,
-		imdgo.ErrTooLarge, imdgo.ErrAborted, imdgo.ErrRejected, imdgo.ErrClientMode,
+		imdgo.ErrTooLarge, imdgo.ErrAborted, imdgo.ErrRejected,
 		imdgo.ErrFull, imdgo.ErrMapMismatch, imdgo.ErrRemoved, imdgo.ErrStale, imdgo.ErrInvalid, imdgo.ErrDiverged}
 	texts := make(map[string]bool)
 	for _, err := range all {
