@@ -62,9 +62,6 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	if !schema.untyped {
 		s.sharedOf(name).encoding.Store(uint32(schema.Plan.Encoding()))
 	}
-	if opts.WaitForAll {
-		s.sharedOf(name).waitsForAll.Store(true)
-	}
 	if opts.durations != (durations{}) {
 		counters.Durations.Store(&opts.durations)
 	}
@@ -116,7 +113,7 @@ func (m *Map) register(kind command.MapType, options []command.Option) {
 
 // OpenExisting opens a map with the type and options that the cluster has recorded for it, for tools that
 // do not know its Go types. Keys and values pass through in their encoded form. Reads do not count towards
-// the map's hit ratio.
+// the map's hit ratio. Writes to a replicated map wait for the members, as with WaitForAll.
 func OpenExisting(s *Store, name string) (*Map, error) {
 	if name != "" && (s.node.Find(name) == nil || command.IsInternal(name)) {
 		return nil, fmt.Errorf("%w: map does not exist", errs.ErrNotFound)
@@ -134,7 +131,7 @@ func OpenExisting(s *Store, name string) (*Map, error) {
 	info, _ := table.Info()
 	m.Target.Format = command.NewFormat(uint8(s.EncodingOf(name, info.Encoding)))
 	if !known.IsPartitioned() {
-		m.waitsForAll = s.WaitsForAll(name)
+		m.waitsForAll = true
 		m.local = newReplicatedShard(s, table, m.Target, nil)
 		m.finishOpen(&singleShard{m.local})
 		return &m, nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -331,8 +332,6 @@ func TestWaitForAll(t *testing.T) {
 			func() error { _, _, err := m.GetAndDelete(ctx, "k"); return err },
 			func() error { return m.Set(ctx, "k", 7) },
 			func() error { return m.Clear(ctx) },
-			func() error { return m.Set(ctx, "k", 8) },
-			func() error { return c.Node(c.writer).Cache.Cluster().Drop(ctx, "m") },
 		} {
 			ok(t, write())
 			read := func(m *imdgo.Map[string, int]) string {
@@ -356,6 +355,36 @@ func TestWaitForAll(t *testing.T) {
 		_, err := imdgo.OpenPartitionedMap[string, int](cache, "p", imdgo.WaitForAll())
 		wantErr(t, err, imdgo.ErrInvalid)
 		ok(t, open[string, int](t, cache, "m", imdgo.WaitForAll()).Set(ctx, "k", 1))
+	})
+}
+
+func TestManagementCallsWaitForTheMembers(t *testing.T) {
+	t.Parallel()
+	runFar(t, "on a node without WaitForAll", 3, func(t *testing.T, c *farCluster) {
+		cache := c.Node(c.writer).Cache
+		manager := manage.Of(cache)
+		m := rawMap(t, cache, "m")
+		version := func() uint64 {
+			e, err := m.Read(ctx, "k", true)
+			ok(t, err)
+			return e.Version
+		}
+		reader := c.on(c.reader)
+		for name, call := range map[string]func() error{
+			"Set":             func() error { return m.Set(ctx, "k", []byte("2"), nil) },
+			"Delete":          func() error { return m.Delete(ctx, "k") },
+			"DeleteIfVersion": func() error { _, err := m.DeleteIfVersion(ctx, "k", version()); return err },
+			"Clear":           func() error { return m.Clear(ctx) },
+			"Drop":            func() error { return cache.Cluster().Drop(ctx, "m") },
+			"InvalidateTags":  func() error { _, err := manager.InvalidateTags(ctx, []string{"k"}); return err },
+		} {
+			ok(t, reader.Set(ctx, "k", 1))
+			wantResults(t, result(reader.Get("k")), "1 true")
+			ok(t, call())
+			if v, _ := reader.Get("k"); v == 1 {
+				t.Errorf("the reader has the old value after %s has returned", name)
+			}
+		}
 	})
 }
 

@@ -244,7 +244,7 @@ func TestWriteAfterDropDeclaresOptionsAgain(t *testing.T) {
 		m := open[string, int](t, writer.Cache, "m", imdgo.TTL(time.Hour))
 		ok(t, m.Set(ctx, "a", 1))
 		c.Delay(leader.Name, writer.Name, 20*time.Millisecond)
-		ok(t, leader.Cache.Cluster().Drop(ctx, "m"))
+		ok(t, leader.Cache.Cluster().Drop(ctxWithin(time.Millisecond), "m")) // too short to wait for the writer
 		if n := m.Len(); n != 1 {
 			t.Fatalf("writer has %d entries, so it has already applied the drop", n)
 		}
