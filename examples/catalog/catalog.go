@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"fmt"
 	"log"
 	"time"
 
@@ -48,18 +49,37 @@ func (c *catalog) load(ctx context.Context, id string) (Product, error) {
 	return p, err
 }
 
-// put creates or replaces a product, and removes the old one from all instances. It does not Set the new one, because
-// two concurrent changes could reach the database in one order and the cache in the other.
+// put creates or replaces a product.
 func (c *catalog) put(ctx context.Context, id string, p Product) (Product, error) {
-	// A client that disconnects must not cancel the statement, which could still commit after the invalidation.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancel()
 	const upsert = `
 		INSERT INTO products (id, name, cents) VALUES ($1, $2, $3)
 		ON CONFLICT (id) DO UPDATE SET name = $2, cents = $3, revision = products.revision + 1
-		RETURNING revision`
-	err := c.db.QueryRowContext(ctx, upsert, id, p.Name, p.Cents).Scan(&p.Revision)
+		RETURNING name, cents, revision`
+	return c.change(ctx, id, upsert, id, p.Name, p.Cents)
+}
+
+// setPrice changes the price of a product, or returns sql.ErrNoRows.
+func (c *catalog) setPrice(ctx context.Context, id string, cents int64) (Product, error) {
+	const update = `
+		UPDATE products SET cents = $2, revision = revision + 1 WHERE id = $1
+		RETURNING name, cents, revision`
+	return c.change(ctx, id, update, id, cents)
+}
+
+// change runs a statement that returns the new product, and removes the old one from all instances. It does not Set the
+// new one, because two concurrent changes could reach the database in one order and the cache in the other.
+func (c *catalog) change(ctx context.Context, id, statement string, args ...any) (Product, error) {
+	// A disconnect or Ctrl+C must not cancel the statement, which could still commit after the invalidation.
+	ctx = context.WithoutCancel(ctx)
+	dbCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	var p Product
+	dbErr := c.db.QueryRowContext(dbCtx, statement, args...).Scan(&p.Name, &p.Cents, &p.Revision)
 
 	// Invalidate even after an error: the connection may have failed after the commit.
-	return p, errors.Join(err, c.products.Invalidate(ctx, id))
+	err := c.products.Invalidate(ctx, id)
+	if err != nil {
+		err = fmt.Errorf("instances may serve the old %q until it expires, or you repeat the change: %w", id, err)
+	}
+	return p, errors.Join(dbErr, err)
 }

@@ -34,6 +34,11 @@ Ready. In another terminal, try:
   curl %[3]s/products/tea -X PUT -d '{"name": "Darjeeling", "cents": 990}'
   curl %[2]s/products/tea   # every instance returns the new price immediately
 
+Change the price from a command. If you have set DATABASE_URL, export it in that terminal too.
+
+  (cd %[4]q && CACHE_SECRET=%[5]s \
+    ./catalog -members %[6]s set-price tea 890)
+
 Kill one of the processes above with kill -9, and the others continue. Ctrl+C stops them all.
 
 `
@@ -70,18 +75,19 @@ func run(ctx context.Context) error {
 	defer stop()
 	servers := addresses(*httpPort)
 	nodes := addresses(*nodePort)
+	members := strings.Join(nodes, ",")
 	secret := rand.Text() + rand.Text()
 	errs := make([]error, len(servers))
 	var running sync.WaitGroup
 	for i, server := range servers {
-		in := instance{program, server, nodes[i], strings.Join(nodes, ","), secret}
+		in := instance{program, server, nodes[i], members, secret}
 		running.Go(func() {
 			errs[i] = in.supervise(ctx)
 			stop()
 		})
 	}
 	if awaitReady(ctx, servers) {
-		fmt.Printf(instructions, servers[0], servers[1], servers[2])
+		fmt.Printf(instructions, servers[0], servers[1], servers[2], dir, secret, members)
 	}
 	running.Wait()
 	return errors.Join(errs...)

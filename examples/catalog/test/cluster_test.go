@@ -16,7 +16,8 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
-// TestClusterCommand follows the README: it starts the cluster, tries the API, kills an instance, and presses Ctrl+C.
+// TestClusterCommand follows the README: it starts the cluster, tries the API and the subcommand, kills an instance,
+// and presses Ctrl+C.
 func TestClusterCommand(t *testing.T) {
 	port := freePorts(t, 6)
 	cmd := exec.Command(build(t, "../cluster"), "-http", strconv.Itoa(port), "-node", strconv.Itoa(port+3))
@@ -55,6 +56,14 @@ func TestClusterCommand(t *testing.T) {
 	for _, probe := range []string{"/startupz", "/readyz", "/livez"} {
 		_, err := request(http.MethodGet, loopback(port), probe, "")
 		must(t, err)
+	}
+
+	printed := regexp.MustCompile(`(?s)\(cd .* set-price tea 890\)`).FindString(cluster.output(t))
+	shell := exec.Command("sh", "-c", printed)
+	shell.Env = cmd.Env
+	start(t, shell).awaitSuccess(t)
+	for i := range 3 {
+		wantTea(t, loopback(port+i), `"cents":890`)
 	}
 
 	announcement := regexp.MustCompile(loopback(port) + ` is process (\d+)`)

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -116,15 +117,29 @@ func (p *process) suspend(t *testing.T) {
 	must(t, err)
 }
 
-// awaitSuccess waits for the process to exit with status 0.
-func (p *process) awaitSuccess(t *testing.T) {
+func (p *process) awaitExit(t *testing.T) {
 	t.Helper()
 	select {
 	case <-p.exited:
 	case <-time.After(waitTimeout):
 		t.Fatalf("%s has not exited after %v", p, waitTimeout)
 	}
+}
+
+// awaitSuccess waits for the process to exit with status 0.
+func (p *process) awaitSuccess(t *testing.T) {
+	t.Helper()
+	p.awaitExit(t)
 	if !p.ProcessState.Success() {
 		t.Fatalf("%s: %v", p, p.ProcessState)
+	}
+}
+
+// awaitFailure waits for the process to print message, and exit with status 1.
+func (p *process) awaitFailure(t *testing.T, message string) {
+	t.Helper()
+	p.awaitExit(t)
+	if p.ProcessState.ExitCode() != 1 || !strings.Contains(p.output(t), message) {
+		t.Fatalf("%s: %v, want status 1 and the message %q", p, p.ProcessState, message)
 	}
 }
