@@ -8,6 +8,8 @@ package cachestore
 
 import (
 	"context"
+	"errors"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -21,8 +23,12 @@ const timeout = 2 * time.Second
 //
 // Writes ignore the cancellation of their request, so that a client cannot skip them. A ttl of 0
 // means that the entry does not expire.
+//
+// In a command with [imdgo.WithClientMode], the removals and GetOrLoad work, and [Store.Set] removes
+// its key. The other methods return [imdgo.ErrClientMode].
 type Store struct {
 	values *imdgo.Map[string, []byte]
+	evicts bool // callers can reload any value
 }
 
 // New returns a Store for the map of the given name. Unless opts include [imdgo.NoEviction], it
@@ -34,7 +40,8 @@ func New(cache *imdgo.Cache, name string, opts ...imdgo.MapOption) (*Store, erro
 	if err != nil {
 		return nil, err
 	}
-	return &Store{values}, nil
+	evicts := !slices.Contains(opts, imdgo.MapOption(imdgo.NoEviction))
+	return &Store{values, evicts}, nil
 }
 
 // Get returns the value under key, or [imdgo.ErrNotFound]. After any other error, the key may exist.
@@ -51,10 +58,23 @@ func (s *Store) GetEntry(ctx context.Context, key string) (imdgo.Entry[[]byte], 
 }
 
 // Set stores value under key. As in Redis, the last write wins, even if it has an older row.
+//
+// If the write fails, Set invalidates key, which is then a miss, even on an instance that is cut off.
+// An instance still returns the write's error. A command can never store a value, so there Set succeeds
+// if the invalidation does, as if the value had been evicted. With [imdgo.NoEviction], Set only returns
+// the error, because the old value may be the only copy.
 func (s *Store) Set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
 	ctx, cancel := writeContext(ctx)
 	defer cancel()
-	return s.values.Set(ctx, key, value, imdgo.TTL(ttl))
+	err := s.values.Set(ctx, key, value, imdgo.TTL(ttl))
+	if err == nil || !s.evicts {
+		return err
+	}
+	removalErr := s.values.Invalidate(ctx, key) // an instance queues it even if ctx has expired
+	if errors.Is(err, imdgo.ErrClientMode) {
+		return removalErr
+	}
+	return errors.Join(err, removalErr)
 }
 
 // SetIfAbsent stores value unless key exists, and reports whether it did, like SETNX.
@@ -86,8 +106,8 @@ func (s *Store) GetOrLoad(ctx context.Context, key string, ttl time.Duration,
 	return s.values.GetOrLoad(ctx, key, load, imdgo.TTL(ttl))
 }
 
-// Invalidate replaces Delete for the keys of [Store.GetOrLoad]. During an outage, it is retried in
-// the background instead of failing; see [imdgo.Map.Invalidate].
+// Invalidate replaces Delete for the keys of [Store.GetOrLoad]. During an outage, an instance retries
+// it in the background instead of failing; see [imdgo.Map.Invalidate].
 func (s *Store) Invalidate(ctx context.Context, keys ...string) error {
 	ctx, cancel := writeContext(ctx)
 	defer cancel()

@@ -36,6 +36,26 @@ func openPair(t *testing.T) (writer, reader *Store) {
 	return open(t, followers[0]), open(t, followers[1])
 }
 
+// openCommand returns the store of a client of the leader, on a host named "command".
+func openCommand(t *testing.T, c *imdgotest.Cluster, opts ...imdgo.MapOption) *Store {
+	t.Helper()
+	cache, err := imdgo.New(imdgo.WithClientMode(), imdgo.WithMembers(c.Leader().Name),
+		imdgo.WithNetwork(c.Net().Node("command")))
+	ok(t, err)
+	t.Cleanup(func() { ok(t, cache.Close()) })
+	store, err := New(cache, "cache", opts...)
+	ok(t, err)
+	return store
+}
+
+func wantSetError(t *testing.T, s *Store, key string, value []byte, want error) {
+	t.Helper()
+	err := s.Set(t.Context(), key, value, time.Hour)
+	if !errors.Is(err, want) {
+		t.Fatalf("Set(%q) = %v, want %v", key, err, want)
+	}
+}
+
 func wantValue(t *testing.T, s *Store, key, want string) {
 	t.Helper()
 	if got, err := s.Get(t.Context(), key); err != nil || string(got) != want {
@@ -209,5 +229,66 @@ func TestGetOrLoadAndInvalidateWorkOnAnIsolatedInstance(t *testing.T) {
 		c.WaitReady()
 		c.Stop(follower.Name) // waits for its pending invalidations
 		wantError(t, other, "row", imdgo.ErrNotFound)
+	})
+}
+
+func TestFailedSetRemovesTheOldValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		writer, reader := openPair(t)
+		ok(t, writer.Set(t.Context(), "row", []byte("old"), time.Hour))
+		wantSetError(t, writer, "row", make([]byte, 2<<20), imdgo.ErrTooLarge)
+		wantError(t, reader, "row", imdgo.ErrNotFound)
+	})
+}
+
+func TestSetThatTimesOutRemovesTheOldValueAfterTheOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		follower := c.Followers()[0]
+		other, isolated := open(t, c.Leader()), open(t, follower)
+		ok(t, other.Set(t.Context(), "row", []byte("old"), time.Hour))
+		c.Isolate(follower.Name)
+		wantSetError(t, isolated, "row", []byte("new"), imdgo.ErrUnknownOutcome)
+		wantError(t, isolated, "row", imdgo.ErrNotFound)
+
+		c.Heal()
+		c.WaitReady()
+		c.Stop(follower.Name) // waits for its pending invalidations
+		wantError(t, other, "row", imdgo.ErrNotFound)
+	})
+}
+
+func TestFailedSetRemovesNoToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		instance, command := open(t, c.Leader(), imdgo.NoEviction), openCommand(t, c, imdgo.NoEviction)
+		ok(t, instance.Set(t.Context(), "token", []byte("used"), time.Hour))
+		wantSetError(t, instance, "token", make([]byte, 2<<20), imdgo.ErrTooLarge)
+		wantSetError(t, command, "token", []byte("used"), imdgo.ErrClientMode)
+		wantValue(t, instance, "token", "used")
+		wantError(t, command, "token", imdgo.ErrClientMode)
+	})
+}
+
+func TestWritesOfACommandRemoveTheOldValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := imdgotest.NewCluster(t, 3)
+		follower := c.Followers()[0]
+		c.Delay(c.Leader().Name, follower.Name, 5*time.Millisecond)
+		instance, command := open(t, follower), openCommand(t, c)
+		for _, write := range []func() error{
+			func() error { return command.Set(ctx, "row", []byte("new"), time.Hour) },
+			func() error { return command.Delete(ctx, "row") },
+			func() error { return command.Invalidate(ctx, "row") },
+			func() error { return command.Clear(ctx) },
+		} {
+			ok(t, instance.Set(ctx, "row", []byte("old"), time.Hour))
+			ok(t, write())
+			wantError(t, instance, "row", imdgo.ErrNotFound)
+		}
+
+		c.Isolate("command")
+		wantSetError(t, command, "row", []byte("new"), imdgo.ErrTimeout)
 	})
 }

@@ -85,8 +85,8 @@ func (s *Store) Delete(ctx context.Context, key any) error {
 	return s.entries.Delete(ctx, fmt.Sprint(key))
 }
 
-// Invalidate removes the entries that have any of the tags. It waits for at most a second, and is
-// then retried in the background; see [imdgo.Cache.InvalidateTags].
+// Invalidate removes the entries that have any of the tags. An instance waits for at most a second,
+// and then retries in the background; see [imdgo.Cache.InvalidateTags].
 func (s *Store) Invalidate(ctx context.Context, options ...store.InvalidateOption) error {
 	tags := store.ApplyInvalidateOptions(options...).Tags
 	return s.cache.InvalidateTags(context.WithoutCancel(ctx), s.hashTags(tags)...)
