@@ -25,7 +25,7 @@ const timeout = 2 * time.Second
 // means that the entry does not expire.
 //
 // In a command with [imdgo.WithClientMode], the removals and GetOrLoad work, and [Store.Set] removes
-// its key. The other methods return [imdgo.ErrClientMode].
+// its key. The other methods return [errors.ErrUnsupported].
 type Store struct {
 	values *imdgo.Map[string, []byte]
 	evicts bool // callers can reload any value
@@ -71,7 +71,7 @@ func (s *Store) Set(ctx context.Context, key string, value []byte, ttl time.Dura
 		return err
 	}
 	removalErr := s.values.Invalidate(ctx, key) // an instance queues it even if ctx has expired
-	if errors.Is(err, imdgo.ErrClientMode) {
+	if errors.Is(err, errors.ErrUnsupported) {
 		return removalErr
 	}
 	return errors.Join(err, removalErr)

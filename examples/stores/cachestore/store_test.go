@@ -264,9 +264,9 @@ func TestFailedSetRemovesNoToken(t *testing.T) {
 		instance, command := open(t, c.Leader(), imdgo.NoEviction), openCommand(t, c, imdgo.NoEviction)
 		ok(t, instance.Set(t.Context(), "token", []byte("used"), time.Hour))
 		wantSetError(t, instance, "token", make([]byte, 2<<20), imdgo.ErrTooLarge)
-		wantSetError(t, command, "token", []byte("used"), imdgo.ErrClientMode)
+		wantSetError(t, command, "token", []byte("used"), errors.ErrUnsupported)
 		wantValue(t, instance, "token", "used")
-		wantError(t, command, "token", imdgo.ErrClientMode)
+		wantError(t, command, "token", errors.ErrUnsupported)
 	})
 }
 
