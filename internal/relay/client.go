@@ -23,8 +23,8 @@ const (
 	maxCalls = transport.MaxClients / 4
 	// dialTimeout includes the handshake.
 	dialTimeout = 2 * time.Second
-	// maxAttemptDelay is how long an attempt runs before the next address is tried too. It exceeds the second in which a
-	// member waits for the others.
+	// maxAttemptDelay is how long an attempt runs before the next address is tried too. It exceeds the second in which
+	// a member waits for the others.
 	maxAttemptDelay = 1500 * time.Millisecond
 	// minBackoff and maxBackoff bound the delay after all members have failed.
 	minBackoff = 20 * time.Millisecond
@@ -107,9 +107,10 @@ func (c *call) send(ctx context.Context, r Request) error {
 			c.first.Store(int64(outcomes[i].index))
 			return outcomes[i].err
 		}
-		isRejected := slices.ContainsFunc(outcomes, outcome.isMismatch)
-		if isRejected && !slices.ContainsFunc(outcomes, outcome.foundMember) {
-			return c.explain(fmt.Errorf("%w: no member accepts this client", errs.ErrRejected))
+		// One rejection is not enough, because a stale address may belong to another cluster.
+		allReject := len(outcomes) > 0 && !slices.ContainsFunc(outcomes, outcome.isTransient)
+		if allReject && ctx.Err() == nil {
+			return c.explain(errors.New("no member accepts this client"))
 		}
 		wait.Sleep(ctx, backoff)
 	}
@@ -149,6 +150,9 @@ func (c *Client) attempt(ctx context.Context, addr string, r Request) (wasSent b
 	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	conn, err := c.dial(dialCtx, addr)
+	if transport.IsMismatch(err) {
+		return false, fmt.Errorf("%w: %w", errs.ErrRejected, err)
+	}
 	if err != nil {
 		return false, err
 	}
@@ -174,13 +178,8 @@ func awaitClose(conn net.Conn) {
 	_, _ = conn.Read(make([]byte, 1))
 }
 
-func (o outcome) isFinal() bool    { return o.err == nil || isPermanent(o.err) }
-func (o outcome) isMismatch() bool { return transport.IsMismatch(o.err) }
-
-// foundMember reports whether the address belongs to the client's cluster, even if that member is busy.
-func (o outcome) foundMember() bool {
-	return o.wasSent || (errors.As(o.err, new(*transport.RejectedError)) && !o.isMismatch())
-}
+func (o outcome) isFinal() bool     { return o.err == nil || isPermanent(o.err) }
+func (o outcome) isTransient() bool { return !errors.Is(o.err, errs.ErrRejected) }
 
 // isPermanent reports whether every member would return err.
 func isPermanent(err error) bool {
