@@ -241,12 +241,20 @@ func (c *call) set() (out openapi.Outcome, err error) {
 }
 
 // deleteExisting is like delete, but fails if the key does not exist, so that the user notices a mistyped
-// key.
+// key. It removes even a missing key, because a member may be loading it, or hold a value that is not replicated.
 func (c *call) deleteExisting() (out openapi.Outcome, err error) {
-	if c.IfVersion == nil {
-		if _, err := c.read(true); err != nil {
-			return out, err
+	if c.IfVersion != nil || c.IfAbsent {
+		return c.delete()
+	}
+	_, err = c.m.Read(c.r.Context(), c.key, true)
+	if errors.Is(err, imdgo.ErrNotFound) {
+		err = c.m.Delete(c.r.Context(), c.key)
+		if err == nil || errors.Is(err, imdgo.ErrNotFound) {
+			return out, c.notFoundError()
 		}
+	}
+	if err != nil {
+		return out, err
 	}
 	return c.delete()
 }

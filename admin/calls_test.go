@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -17,6 +18,21 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
+
+func TestDeletingAMissingKeyDiscardsItsLoad(t *testing.T) {
+	cache := newShop(t)
+	c := newClient(t, Handler(cache))
+	m, err := imdgo.OpenMap[string, any](cache, "")
+	check(t, err)
+	_, err = m.GetOrLoad(t.Context(), "k", func(context.Context, string) (any, error) {
+		c.do("POST /v1/maps/~default/entries:delete", `{"key":"k"}`, 404)
+		return "old", nil
+	})
+	check(t, err)
+	if v, found := m.Get("k"); found {
+		t.Errorf("Get = %v, which was loaded before the deletion", v)
+	}
+}
 
 func TestAnyKeyWorksInBody(t *testing.T) {
 	testtier.Standard(t)
