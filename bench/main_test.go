@@ -221,7 +221,7 @@ func TestNumbersUpdatesDocuments(t *testing.T) {
 		t.Fatalf("exit code %d:\n%s", code, &out)
 	}
 	for path, want := range map[string]string{
-		projectReadme: "| A lone write on a follower | 777 µs | (not measured)",
+		projectReadme: "| A `Set` on another instance | 777 µs |  | (not measured)",
 		benchReadme:   "777 µs",
 		numbersSVG:    ">123</text>",
 	} {

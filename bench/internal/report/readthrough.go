@@ -1,7 +1,6 @@
 package report
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 )
@@ -52,30 +51,6 @@ func (r *Report) simulationTable() table {
 			row = append(row, r.formatStaleReads(name, cache))
 			t.rows = append(t.rows, r.row(row, name, cache, Messages, RoundTrips))
 		}
-	}
-	return t
-}
-
-// readThroughSummary returns the table for the project's README, which has no rows if nothing was measured.
-func (r *Report) readThroughSummary() table {
-	t := table{header: []string{"A service of three instances", "imdgo", "otter per instance", "Redis",
-		"Redis, client-side cache"}}
-	add := func(label string, format func(cache string) string) {
-		row := []string{label}
-		for _, cache := range []string{imdgoName, "otter", "redis", "rueidis"} {
-			row = append(row, cmp.Or(format(cache), notMeasured))
-		}
-		t.rows = append(t.rows, row)
-	}
-	for _, name := range r.cases("readthrough/") {
-		median := func(m Metric) func(string) string {
-			return func(cache string) string { return r.formatMedian(name, cache, m) }
-		}
-		add("**Queries of "+queryLabel(name)+":** mean read", median(Mean))
-		add("p99 of a read", median(P99))
-		add("Queries per 1,000 reads", median(QueriesPerRead))
-		add("Stale reads", func(cache string) string { return r.formatStaleReads(name, cache) })
-		add("CPU time per request", median(CPUPerOp))
 	}
 	return t
 }

@@ -142,9 +142,29 @@ func TestReadThroughShowsRatiosAndEveryStaleRead(t *testing.T) {
 	if got := r.readThroughTable().rows; !reflect.DeepEqual(got, want) {
 		t.Errorf("rows = %q, want %q", got, want)
 	}
-	const row = "| **Queries of 10 ms:** mean read | (not measured) | 4.00 ms | 5.00 ms | (not measured) |"
+	const row = "| 10 ms | Redis | 2 of 3,000 | (not measured) | 5.00 ms | (not measured) | (not measured) |"
 	if got := Summary(r); !strings.Contains(got, row) {
 		t.Errorf("the summary lacks %q:\n%s", row, got)
+	}
+}
+
+func TestSummaryCountsTheRoundsOfWhatItShows(t *testing.T) {
+	r := new(Report)
+	for _, step := range []struct {
+		system string
+		rounds int
+		want   string
+	}{
+		{imdgoName, 10, "of 10 rounds"},
+		{"etcd", 2, "of 10 rounds"}, // not in the summary
+		{"redis", 3, "of 3 to 10 rounds"},
+	} {
+		for range step.rounds {
+			r.Add("set/leader/1", step.system, P50, 1e5)
+		}
+		if got := Summary(r); !strings.Contains(got, step.want) {
+			t.Errorf("with %s, the summary lacks %q:\n%s", step.system, step.want, got)
+		}
 	}
 }
 
