@@ -52,7 +52,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	callers := flags.String("callers", "1,512", "numbers of concurrent callers")
 	quick := flags.Bool("quick", false, "run one short round of the main cases, in about two minutes; "+
 		"too noisy to quote")
-	updateReadmes := flags.Bool("numbers", false, "measure the results for the READMEs in 15 minutes, and "+
+	updateReadmes := flags.Bool("numbers", false, "measure the results for the READMEs within 20 minutes, and "+
 		"write them there; with -quick, only print them")
 	flags.IntVar(&o.Rounds, "rounds", 5, "rounds per case; results are medians")
 	flags.DurationVar(&o.Duration, "duration", time.Second, "duration of each load, excluding the warm-up")
