@@ -452,7 +452,7 @@ func wantOwnLoad(t *testing.T, s *fixture, opts ...imdgo.MapOption) {
 	wantFasterThan(t, queryTime, func() { wantLoad(t, next, "k", loadsValue(7, nil), 7) })
 }
 
-// The README and docs/deploying.md quote the result.
+// docs/deploying.md quotes the result.
 func TestChangedTypeGetsThreePercentOfAFullCache(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()

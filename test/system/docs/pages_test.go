@@ -175,6 +175,15 @@ func (m *module) addFile(name, code string) {
 	m.write(name, head+code)
 }
 
+// addReadmeTest adds a test that runs the README's code as a local cache, without the line that lists the members.
+func (m *module) addReadmeTest() {
+	code := block.FindStringSubmatch(read(m.T, root+"/README.md"))[1]
+	code = regexp.MustCompile(`.*WithMembers.*\n`).ReplaceAllString(code, "")
+	m.addFile("readme/code_test.go", "func TestCode(t *testing.T) {\nctx := t.Context()\n"+code+
+		"check(t, prices, price, err)\n}")
+	m.write("readme/check_test.go", read(m.T, "testdata/readme_test.go"))
+}
+
 func (m *module) run(args ...string) (string, error) {
 	cmd := exec.Command("go", args...)
 	cmd.Dir = m.dir
@@ -211,13 +220,10 @@ func TestCodeCompilesAndServicesWork(t *testing.T) {
 	m.addFile("ratelimit/allow.go", "func allow(ctx context.Context, cache *imdgo.Cache, user string) bool {\n"+
 		block.FindStringSubmatch(recipe)[1]+"return allowed\n}")
 	m.write("ratelimit/allow_test.go", read(t, "testdata/ratelimit_test.go"))
+	m.addReadmeTest()
 	// Most of the time would go into optimising the generic code of the caches for each package.
 	if out, err := m.run("test", "-vet=off", "-gcflags=-N -l", "./..."); err != nil {
 		t.Errorf("%v\n%s", err, out)
-	}
-	const printed = "1 true\n3 <nil>\n4 <nil>\n"
-	if out, err := m.run("run", "-gcflags=-N -l", "./README"); err != nil || !strings.HasSuffix(out, printed) {
-		t.Errorf("the README's program: %v\n%s", err, out)
 	}
 	t.Logf("%d snippets", m.snippets)
 }

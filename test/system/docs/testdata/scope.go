@@ -72,6 +72,12 @@ var (
 	}
 )
 
+// The README.
+var (
+	queryPrice  func(context.Context, string) (int, error)
+	updatePrice func(context.Context, string, int) error
+)
+
 // The old caches.
 var (
 	c           *gocache.Cache
