@@ -54,7 +54,7 @@ func TestIncompleteResponseIsNoSuccess(t *testing.T) {
 	if err := writeResponse(&success, nil); err != nil {
 		t.Fatal(err)
 	}
-	responses := []string{"\x00\x00\x00\x01\x80", "\x00\x00\x00\x07\x81\xa4code\x7f"} // no code, and that of a later release
+	responses := []string{"\x00\x00\x00\x01\x80", "\x00\x00\x00\x07\x81\xa4code\x7f"} // no code, and an unknown one
 	for n := range success.Len() {
 		responses = append(responses, success.String()[:n])
 	}
