@@ -26,7 +26,7 @@ var record = flag.Bool("record-golden", false, "write the golden files that are 
 
 const advice = "the format is frozen, and this breaks compatibility; see docs/design/protocol-versions.md"
 
-// unreleased is the directory in testdata that receives new golden files. See docs/releasing.md.
+// unreleased is the directory in testdata that receives new golden files. See docs/design/publishing.md.
 const unreleased = "v1.1"
 
 // Path returns the path of a golden file of protocol version 1 of the package in dir.

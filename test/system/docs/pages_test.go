@@ -207,7 +207,8 @@ func TestCodeCompilesAndServicesWork(t *testing.T) {
 	for _, page := range append(guides(t), root+"/README.md", root+"/docs/recipes.md", root+"/docs/deploying.md",
 		root+"/docs/getting-started.md", root+"/docs/consistency.md", root+"/docs/configuration.md",
 		root+"/docs/partitioned-maps.md", root+"/docs/production.md", root+"/docs/migration/README.md",
-		root+"/docs/operating.md", root+"/docs/kubernetes.md", root+"/docs/security.md", root+"/docs/types.md") {
+		root+"/docs/operating.md", root+"/docs/kubernetes.md", root+"/docs/security.md", root+"/docs/types.md",
+		root+"/docs/statefulset.md") {
 		text, before := read(t, page), m.snippets
 		m.add(strings.TrimPrefix(page, root+"/"), text)
 		if m.snippets == before || slices.Contains(guides(t), page) && !table.MatchString(text) {
