@@ -16,15 +16,11 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// readGuide returns the text of the monitoring reference.
-func readGuide(t *testing.T) string {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "docs/monitoring.md"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
+// The guide explains what users act on, and the design note the remaining metrics and events.
+const (
+	monitoringGuide = root + "/docs/monitoring.md"
+	telemetryNote   = root + "/docs/design/telemetry.md"
+)
 
 // librarySource returns the code of the library, without its tests.
 func librarySource(t *testing.T) string {
@@ -56,15 +52,17 @@ func TestEveryLogRecordIsAnEvent(t *testing.T) {
 
 // TestDocumentedEventsExist checks that the monitoring reference lists no event that was renamed or removed.
 func TestDocumentedEventsExist(t *testing.T) {
-	_, section, _ := strings.Cut(readGuide(t), "\n## Events\n")
-	names := submatches(regexp.MustCompile("`([a-z]+_[a-z_]+)`"), section)
-	if len(names) == 0 {
-		t.Fatal("docs/monitoring.md lists no events")
-	}
 	code := librarySource(t)
-	for _, name := range names {
-		if !strings.Contains(code, strconv.Quote(name)) {
-			t.Errorf("docs/monitoring.md lists the event %s, which does not exist", name)
+	for _, page := range []string{monitoringGuide, telemetryNote} {
+		_, section, _ := strings.Cut(readText(t, page), "\n## Events\n")
+		names := submatches(regexp.MustCompile("`([a-z]+_[a-z_]+)`"), section)
+		if len(names) == 0 {
+			t.Errorf("%s lists no events", page)
+		}
+		for _, name := range names {
+			if !strings.Contains(code, strconv.Quote(name)) {
+				t.Errorf("%s lists the event %s, which does not exist", page, name)
+			}
 		}
 	}
 }
@@ -84,7 +82,8 @@ func TestEveryProblemIsExplained(t *testing.T) {
 	if got := submatches(problemPattern, code); !slices.Equal(got, want) {
 		t.Errorf("the code reports the problems\n%q, and the catalog lists\n%q", got, want)
 	}
-	if got := submatches(regexp.MustCompile(`(?m)^### ([a-z_]+)$`), readGuide(t)); !slices.Equal(got, want) {
+	guide := readText(t, monitoringGuide)
+	if got := submatches(regexp.MustCompile(`(?m)^### ([a-z_]+)$`), guide); !slices.Equal(got, want) {
 		t.Errorf("docs/monitoring.md explains the problems\n%q, and the catalog lists\n%q", got, want)
 	}
 }
@@ -157,14 +156,14 @@ func TestEveryMetricIsExplained(t *testing.T) {
 		exist[strings.TrimPrefix(m.Name, "imdgo_")] = true
 	}
 	explained := regexp.MustCompile("(?m)^\\| `([a-z0-9_]+)` \\((?:gauge|counter|histogram)\\)").FindAllStringSubmatch(
-		readGuide(t), -1)
+		readText(t, monitoringGuide)+readText(t, telemetryNote), -1)
 	for _, m := range explained {
 		if !exist[m[1]] {
-			t.Errorf("docs/monitoring.md explains %s, which does not exist", m[1])
+			t.Errorf("the metric %s is explained twice, or does not exist", m[1])
 		}
 		delete(exist, m[1])
 	}
 	for name := range exist {
-		t.Errorf("docs/monitoring.md does not explain the metric %s", name)
+		t.Errorf("neither %s nor %s explains the metric %s", monitoringGuide, telemetryNote, name)
 	}
 }
