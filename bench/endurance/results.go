@@ -159,7 +159,7 @@ func (r *results) residentLimit() int64 { return 2*(r.Budget*11/10) + 48<<20 }
 // judge adds the violations that the measurements show.
 func (r *results) judge() {
 	const (
-		uncounted       = 8 << 20 // what docs/memory.md lists under "Not counted", and this program's own heap
+		uncounted       = 8 << 20 // "Not counted" in docs/design/limits.md, and this program's own heap
 		extraGoroutines = 20      // per node; idle workers come and go
 	)
 	require := func(holds bool, format string, args ...any) {

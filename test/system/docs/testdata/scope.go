@@ -60,16 +60,13 @@ var (
 	sendReports          func(context.Context) error
 )
 
-// The recipes. tracer stands in for an OpenTelemetry tracer.
+// The recipes.
 var (
 	w             http.ResponseWriter
 	req           *http.Request
 	server        *http.Server
 	sessions      *imdgo.Map[string, Session]
 	maxReplicaLag time.Duration
-	tracer        interface {
-		Start(context.Context, string) (context.Context, interface{ End() })
-	}
 )
 
 // The README.
