@@ -27,7 +27,7 @@ func TestStaleValueChecksAreNotVacuous(t *testing.T) {
 		t.Fatalf("%s\n%s", r.Violation.Text, strings.Join(r.Violation.Calls, "\n"))
 	}
 	for _, verdict := range []string{workload.JudgedHealthy, workload.JudgedAwaited, workload.JudgedLate,
-		workload.JudgedLost} {
+		workload.JudgedLost, workload.JudgedClient, workload.JudgedClientApplied} {
 		if r.Judged[verdict] == 0 {
 			t.Errorf("no read was %s: %v", verdict, r.Judged)
 		}

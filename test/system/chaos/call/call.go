@@ -110,6 +110,9 @@ type Call struct {
 	Canceled bool   // the call's context is already canceled
 	Abort    bool   // Update's callback returns an error, so the call only reads
 	Member   string // address of the member that Transfer makes the leader
+	// ClientMode means that a client on the node's host makes the removal or the commit, instead of the node. It shares
+	// the node's links and clock, and dies with it.
+	ClientMode bool
 	// RowVersion, if set, replaces DatabaseVersion as the result of a query. It does not reach another process.
 	RowVersion func() int64
 }
@@ -225,7 +228,8 @@ type anyMap interface {
 
 // Caller makes calls on one node.
 type Caller struct {
-	Release Release // must not change after the first call
+	Release       Release        // must not change after the first call
+	ClientOptions []imdgo.Option // for calls with ClientMode
 
 	cache    *imdgo.Cache
 	maps     sync.Map // open maps, by name
@@ -264,6 +268,9 @@ func (c *Caller) Do(req *Call) (res Result) {
 }
 
 func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
+	if req.ClientMode && req.Kind != Commit {
+		return c.doAsClient(ctx, *req, res)
+	}
 	switch req.Kind {
 	case Ping:
 		return nil

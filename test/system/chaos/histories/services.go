@@ -214,14 +214,22 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 	if err != nil {
 		panic(fmt.Sprintf("starting %s: %v", n.name, err)) // the crash is reported as a violation
 	}
+	clientOpts := slices.Concat(opts, n.unobserved())
 	n.mu.Lock()
 	n.number++
 	n.running[n] = p
 	n.cache = cache
 	n.caller = call.NewCaller(cache)
+	n.caller.ClientOptions = clientOpts
 	n.currentSeeds = seeds
 	n.mu.Unlock()
 	n.recordLinks()
+}
+
+// unobserved returns the options that keep a client's lookups and log from counting as those of the node.
+func (n *node) unobserved() []imdgo.Option {
+	names := resolver{dnsServer: n.dns, namespace: n.namespace, observe: func(string, []netip.Addr) {}}
+	return []imdgo.Option{imdgo.WithResolver(names), imdgo.WithLogger(slog.New(n.log).With("client", n.name))}
 }
 
 // linkLatency returns the latency of the link between two addresses. Most links are fast.

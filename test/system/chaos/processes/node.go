@@ -59,6 +59,7 @@ func RunNode(config string) error {
 		return err
 	}
 	n.caller = call.NewCaller(n.cache)
+	n.caller.ClientOptions = opts
 	if err := subprocess.Serve(context.Background(), n); err != nil {
 		return err
 	}

@@ -115,7 +115,8 @@ func (c *Cluster) Start(node string) {
 	}
 	c.network.Revive(node)
 	c.network.LimitBandwidth(node, c.cfg.Bandwidth, c.cfg.Bandwidth)
-	cache, err := imdgo.New(append(opts, imdgo.WithNetwork(c.network.Node(node)))...)
+	opts = append(opts, imdgo.WithNetwork(c.network.Node(node)))
+	cache, err := imdgo.New(opts...)
 	if err != nil {
 		panic(fmt.Sprintf("starting %s: %v", node, err)) // the crash is reported as a violation
 	}
@@ -125,6 +126,7 @@ func (c *Cluster) Start(node string) {
 	c.clocks[clock] = node
 	caller := call.NewCaller(cache)
 	caller.Release = c.cfg.Release()
+	caller.ClientOptions = opts
 	c.running[node] = &process{number: c.started[node], cache: cache, caller: caller}
 }
 

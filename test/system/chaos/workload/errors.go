@@ -57,6 +57,8 @@ func mayFail(run *Run, e *Event) bool {
 		return e.Result.Stopped
 	case !run.InProcess && (e.Result.Stopped || e.Result.Outcome == call.Unknown): // a full disk, or no response
 		return true
+	case isClientRemoval(e): // it tries until its deadline
+		return e.failedWith(imdgo.ErrTimeout) && e.To-e.From >= e.Call.Timeout
 	case isInvalidation(e):
 		return false
 	case isLoad(e):

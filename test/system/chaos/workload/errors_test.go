@@ -14,6 +14,8 @@ func TestOnlyDocumentedErrorsAreExcused(t *testing.T) {
 	readRow := call.Call{Kind: call.Read, Map: call.Rows}
 	load := call.Call{Kind: call.Load}
 	invalidate := call.Call{Kind: call.Invalidate}
+	client := call.Call{Kind: call.Delete, ClientMode: true, Timeout: time.Second}
+	patientClient := call.Call{Kind: call.Delete, ClientMode: true, Timeout: 2 * time.Second}
 	for name, c := range map[string]struct {
 		req       call.Call
 		err       error
@@ -32,6 +34,9 @@ func TestOnlyDocumentedErrorsAreExcused(t *testing.T) {
 		"a load without a leader":        {load, imdgo.ErrNoLeader, false, false},
 		"an invalidation that times out": {invalidate, imdgo.ErrTimeout, false, false},
 		"an invalidation during a stop":  {invalidate, imdgo.ErrClosed, true, true},
+		"a client that times out":        {client, imdgo.ErrTimeout, false, true},
+		"a client that gives up early":   {patientClient, imdgo.ErrTimeout, false, false},
+		"a client that is rejected":      {client, imdgo.ErrRejected, false, false},
 		"another error during a stop":    {set, errors.New("EOF"), true, false},
 		"a stale read with MaxStaleness": {read(call.Consistency{Bounded: true}), imdgo.ErrStale, false, true},
 		"a stale read without it":        {read(linearizable), imdgo.ErrStale, false, false},

@@ -19,6 +19,8 @@ import (
 // that no node loads it a minute after the commit, whatever became of the invalidation. The conditions of both are
 // judged from the [FaultLog], and from probes: linearizable reads that also report the node's cluster.
 //
+// A third of the changes are made in client mode, which only the first check covers; see clientmode.go.
+//
 // The workload tolerates the loss of all entries, and a split brain.
 type freshness struct {
 	mu        sync.Mutex // guards the fields below
@@ -163,10 +165,11 @@ func (w *freshness) takeUnchanged(c *Client) (entry mapKey, ok bool) {
 	return entry, true
 }
 
-// commit changes the row of an entry on behalf of a node's process. It returns nil if the node is not running.
-func (w *freshness) commit(c *Client, node string, entry mapKey) *Event {
+// commit changes the row of an entry on behalf of a node's process, or of a client on its host. It returns nil if the
+// node is not running.
+func (w *freshness) commit(c *Client, node string, entry mapKey, clientMode bool) *Event {
 	e := c.Do(node, call.Call{Kind: call.Commit, Map: entry.mapName, Keys: []string{entry.key},
-		Value: call.DatabaseVersion(), Timeout: patientTimeout})
+		Value: call.DatabaseVersion(), Timeout: patientTimeout, ClientMode: clientMode})
 	if e == nil || e.Result.Outcome != call.Done {
 		return nil
 	}
@@ -181,7 +184,7 @@ func (w *freshness) commit(c *Client, node string, entry mapKey) *Event {
 func (w *freshness) CommitBeforeKill(c *Client, node string) {
 	entry, ok := w.takeUnchanged(c)
 	if ok {
-		w.commit(c, node, entry)
+		w.commit(c, node, entry, false)
 	}
 }
 
@@ -199,12 +202,17 @@ func (w *freshness) change(c *Client, loads *sync.WaitGroup) {
 		loads.Go(func() { c.Do(node, req) })
 	}
 	time.Sleep(time.Microsecond + c.upTo(maxQueryTime/3))
-	commit := w.commit(c, c.AnyNode(), entry)
+	clientMode := c.IntN(3) == 0
+	commit := w.commit(c, c.AnyNode(), entry, clientMode)
 	if commit == nil {
 		return
 	}
 	if source, ok := call.SourceOf(entry.mapName); ok {
-		c.Do(commit.Node, invalidationOf(c, commit, source))
+		e := c.Do(commit.Node, invalidationOf(c, commit, source))
+		hasFailed := e == nil || e.Result.Outcome != call.Done
+		if clientMode && hasFailed { // nothing retries it, so the page could be rebuilt from the old row
+			return
+		}
 	}
 	c.Do(commit.Node, invalidationOf(c, commit, entry.mapName))
 	lookup := w.loadOf(c, entry)
@@ -234,6 +242,9 @@ func invalidationOf(c *Client, commit *Event, name string) call.Call {
 	req.Value = commit.Call.Value
 	req.Canceled = c.IntN(8) == 0
 	req.Timeout = patientTimeout
+	if commit.Call.ClientMode {
+		return inClientMode(c, req)
+	}
 	return req
 }
 
@@ -299,9 +310,11 @@ func (w *freshness) takeDue(c *Client) (due, sample []*Event) {
 
 func entryOf(e *Event) mapKey { return mapKey{e.Call.Map, e.Call.Keys[0]} }
 
-// Finish keeps auditing until every process has been a member for a minute, and then loads all entries on all nodes.
-// Only one real run in four takes that time.
+// Finish makes a removal in client mode on each host, which must succeed. It keeps auditing until every process has
+// been a member for a minute, and then loads all entries on all nodes. Only one real run in four takes that time.
 func (w *freshness) Finish(c *Client) {
+	removal := call.Call{Kind: call.InvalidateTags, Keys: []string{w.newKey()}, ClientMode: true, Timeout: finalTimeout}
+	c.onAll(func(node string) { c.Do(node, removal) })
 	run := c.recorder.run
 	if !run.InProcess && run.Seed%4 != 0 {
 		return

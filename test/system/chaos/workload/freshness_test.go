@@ -73,6 +73,18 @@ func TestHealthyNodesServeNoOldValue(t *testing.T) {
 		c.write.Call.Canceled = true
 		failingProbe("a")(c)
 	}
+	byClient := func(change func(calls)) func(calls) {
+		return func(c calls) {
+			c.write.Call.Kind = call.Delete
+			c.write.Call.ClientMode = true
+			change(c)
+		}
+	}
+	failingWrite := func(c calls) { c.write.Result.Outcome = call.Unknown }
+	staysBehind := func(c calls) { c.after["b"].Result.Outcome = call.Rejected }
+	thirdNodeIn := func(cluster string) func(calls) {
+		return func(c calls) { inCluster(cluster, c.after["l"]) }
+	}
 	for name, c := range map[string]struct {
 		mapName       string
 		readAt        int64
@@ -99,6 +111,14 @@ func TestHealthyNodesServeNoOldValue(t *testing.T) {
 		"a wrong clock does not":              {partitioned, 10_050, faulty(NoEffect), stale},
 		"an unhealthy replica does":           {partitioned, 10_050, failingProbe("l"), ""},
 		"but not beyond the reader's probe":   {partitioned, 10_102, failingProbe("l"), stale},
+		"a client, on an unhealthy host":      {rows, 10_011, byClient(failingProbe("a")), stale},
+		"a client that fails":                 {rows, 10_011, byClient(failingWrite), ""},
+		"a client, an unhealthy reader":       {rows, 10_011, byClient(failingProbe("b")), ""},
+		"a client, a reader that caught up":   {rows, 10_102, byClient(failingProbe("b")), stale},
+		"a client, a reader that did not":     {rows, 10_102, byClient(staysBehind), ""},
+		"a client, a second cluster":          {rows, 10_011, byClient(thirdNodeIn("c2")), ""},
+		"a client, a node without a cluster":  {rows, 10_011, byClient(thirdNodeIn("")), stale},
+		"a client, a partition lags":          {partitioned, 10_020, byClient(func(calls) {}), ""},
 		"WaitForAll": {rows, 10_011, func(c calls) {
 			c.write.Call.Kind = call.Set
 			c.read.Result.Outcome = call.Absent

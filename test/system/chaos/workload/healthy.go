@@ -2,6 +2,7 @@ package workload
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
@@ -36,9 +37,9 @@ func checkHealthyReads(run *Run, calls []*Event, p *probes) *Violation {
 			commits[e.Client] = e
 		case e.Call.Kind == call.Set:
 			writes[entryOf(e)] = e
-		case isInvalidation(e):
+		case isInvalidation(e) || isClientRemoval(e):
 			commit := commits[e.Client]
-			if e.Call.Map == commit.Call.Map && e.process() == commit.process() {
+			if commit != nil && e.Call.Map == commit.Call.Map && e.process() == commit.process() {
 				writes[entryOf(commit)] = e
 			}
 		case e.Call.Kind != call.Probe && e.Call.Kind != call.Prime:
@@ -56,13 +57,14 @@ func checkHealthyRead(run *Run, p *probes, write, read *Event) *Violation {
 		return nil
 	}
 	verdict := judgeHealth(run, p, write, read)
-	if read.process() != write.process() && read.From < write.To+partitionLag+probeTimeout {
+	isRemote := write.Call.ClientMode || read.process() != write.process()
+	if isRemote && read.From < write.To+partitionLag+probeTimeout {
 		run.count(verdict) // other reads would hardly notice a missing wait
 	}
 	value, found := valueOf(read)
 	isStale := found && value < write.Call.Value
 	isMissing := !found && write.Call.Kind == call.Set && read.Result.Outcome == call.Absent
-	isJudged := verdict == JudgedHealthy || verdict == JudgedAwaited
+	isJudged := slices.Contains([]string{JudgedHealthy, JudgedAwaited, JudgedClient, JudgedClientApplied}, verdict)
 	if !isJudged || (!isStale && !isMissing) {
 		return nil
 	}
@@ -73,6 +75,9 @@ func checkHealthyRead(run *Run, p *probes, write, read *Event) *Violation {
 
 // judgeHealth returns whether a read must reflect a write, or else why not.
 func judgeHealth(run *Run, p *probes, write, read *Event) string {
+	if write.Call.ClientMode {
+		return judgeClient(run, p, write, read)
+	}
 	entry := entryOf(read)
 	isHealthy := func(on process) bool { return wasHealthy(run, p, on, write, entry) }
 	isOneCluster := write.stayedIn(write.cluster()) && read.stayedIn(write.cluster())

@@ -59,7 +59,7 @@ func checkMinute(run *Run, calls []*Event, p *probes) *Violation {
 	for _, e := range only(calls, isLoad) {
 		value, found := valueOf(e)
 		commit := commits[entryOf(e)]
-		if !found || commit == nil {
+		if !found || commit == nil || commit.Call.ClientMode { // only members are covered
 			continue
 		}
 		limit := maxStaleTime(e.Call.Map, slowestQuery(earlier[entryOf(e)], commit))

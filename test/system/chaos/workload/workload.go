@@ -117,8 +117,11 @@ func (e *Event) String() string {
 	if e.Call.Kind == call.Load || e.Call.Kind == call.LoadMany {
 		fmt.Fprintf(&b, " in %s, query of %v, timeout %v", e.Call.Map, e.Call.Delay, e.Call.Timeout)
 	}
-	if isInvalidation(e) && e.Call.Map != "" {
+	if (isInvalidation(e) || isClientRemoval(e)) && e.Call.Map != "" {
 		fmt.Fprintf(&b, " in %s", e.Call.Map)
+	}
+	if e.Call.ClientMode {
+		b.WriteString(" in client mode")
 	}
 	if e.Call.Canceled {
 		b.WriteString(" canceled")
@@ -139,6 +142,7 @@ func (e *Event) String() string {
 	switch {
 	case e.Result.Error != "":
 		fmt.Fprintf(&b, ": %s", e.Result.Error)
+	case e.Call.ClientMode:
 	case e.Call.Kind == call.Probe || e.Call.Kind == call.Commit:
 		fmt.Fprintf(&b, " in cluster %s, %+v", e.cluster(), e.Result.Member)
 	case e.Call.Kind == call.Gaps:
