@@ -55,6 +55,7 @@ type instance struct {
 	replicated  *imdgo.Map[string, string]
 	partitioned *imdgo.PartitionedMap[string, string]
 	counters    *imdgo.Map[string, int64]
+	client      *imdgo.Cache // a command on the same host
 }
 
 func TestService(t *testing.T) { synctest.Test(t, testService) }
@@ -65,7 +66,7 @@ func testService(t *testing.T) {
 		imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))))
 	var service []*instance
 	for _, n := range c.Nodes() {
-		service = append(service, newInstance(t, n))
+		service = append(service, newInstance(t, n, c.Net()))
 	}
 	c.Start("n4") // it installs a snapshot while the others are in use
 	armed.Store(true)
@@ -115,7 +116,7 @@ func testService(t *testing.T) {
 	}
 }
 
-func newInstance(t *testing.T, n *imdgotest.Node) *instance {
+func newInstance(t *testing.T, n *imdgotest.Node, network *imdgotest.Net) *instance {
 	t.Helper()
 	r, err := imdgo.OpenMap[string, string](n.Cache, "replicated")
 	if err != nil {
@@ -132,7 +133,12 @@ func newInstance(t *testing.T, n *imdgotest.Node) *instance {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &instance{n, r, p, counters}
+	client, err := imdgo.New(imdgo.WithClientMode(), imdgo.WithMembers("n1", "n2", "n3"),
+		imdgo.WithNetwork(network.Node(n.Name)), imdgo.WithLogger(slog.New(slog.DiscardHandler)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &instance{n, r, p, counters, client}
 }
 
 func load(context.Context, string) (string, error) { return "loaded", nil }
@@ -160,6 +166,7 @@ func (in *instance) use(t *testing.T, key string) {
 		"Increment":      func() { _, _ = in.counters.Increment(ctx, key, 1) },
 		"Invalidate":     func() { _ = r.Invalidate(ctx, key) },
 		"InvalidateTags": func() { _ = c.InvalidateTags(ctx, key) },
+		"a client":       func() { _ = in.client.InvalidateTags(ctx, key) },
 		"Watch": func() {
 			short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 			defer cancel()
