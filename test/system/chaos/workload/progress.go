@@ -19,7 +19,7 @@ const (
 	// localModeDelay is the time from the start of an outage until a node acts as a local cache, with a
 	// margin.
 	localModeDelay = 1100 * time.Millisecond
-	// maxOutageWait is how long a load may wait for the cache once localModeDelay has passed.
+	// maxOutageWait is how long a load may wait for earlier loads once localModeDelay has passed.
 	maxOutageWait = 100 * time.Millisecond
 	// maxPartitionWait is how long a load waits for the response of a partition.
 	maxPartitionWait = time.Second
