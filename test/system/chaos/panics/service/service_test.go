@@ -219,8 +219,7 @@ func panickedInArguments() bool {
 	dir, _, _ := strings.Cut(*function, ":")
 	onCallersPath := []string{"", "internal/errs", "internal/kv", "internal/loader", "internal/encoding/value",
 		"internal/encoding/command", "internal/kv/invalidation", "internal/kv/registry", "internal/telemetry/loglimit"}
-	protected := []string{".decode", ".decodeShared", ".decodeAndShare", ".Take", "(*Shard).lookup", ".submit", ".add",
-		"(*Manager).Add"}
+	protected := []string{".decode", ".decodeShared", ".decodeAndShare", ".Take", "(*Shard).lookup", ".submit", ".add"}
 	return slices.Contains(onCallersPath, dir) && !slices.ContainsFunc(protected, onStack)
 }
 
