@@ -280,7 +280,7 @@ func mismatchError(known, want command.MapType) error {
 	kindOf := func(t command.MapType) value.KeyKind { return value.KeyKind(t.EntryType().KeyKind()) }
 	if kindOf(known).IsStruct() && kindOf(want).IsStruct() && kindOf(known) != kindOf(want) {
 		return fmt.Errorf("%w: map has struct keys whose fields differ in name, order or kind; "+
-			"use another name for this key type", errs.ErrMapMismatch)
+			"open it with its own key type, or give a new map another name", errs.ErrMapMismatch)
 	}
 	describe := func(t command.MapType) string {
 		text := kindOf(t).String() + " keys"
@@ -289,6 +289,6 @@ func mismatchError(known, want command.MapType) error {
 		}
 		return text
 	}
-	return fmt.Errorf("%w: map has %s, not %s; use another name for this key type", errs.ErrMapMismatch,
-		describe(known), describe(want))
+	return fmt.Errorf("%w: map has %s, not %s; open it with its own key type, or give a new map another name",
+		errs.ErrMapMismatch, describe(known), describe(want))
 }
