@@ -49,10 +49,11 @@ func WithMembers(addrs ...string) Option {
 // [WithMembers], secret or certificates, and cluster name; one reachable member is enough. A client opens no port,
 // holds no entries, and need not be closed. It ignores the options for ports, memory and data directories.
 //
-// Invalidate, InvalidateAll, InvalidateTags, Delete and Clear return nil once the cluster has applied them. They try
-// until ctx is done, or for [WithTimeout]. Nothing retries them later: after an error, or if the client dies between
-// its commit and the call, the old value may stay until its TTL. A wrong secret returns [ErrRejected], and a wrong key
-// type [ErrMapMismatch]. [Cache.WaitReady] checks that a member accepts the client.
+// Invalidate, InvalidateAll, InvalidateTags, Delete and Clear return nil once the cluster has applied them, which
+// needs a quorum. Each call dials, so pass many keys at once. They try until ctx is done, or for [WithTimeout].
+// Nothing retries them later: after an error, or if the client dies between its commit and the call, the old value may
+// stay until its TTL. A wrong secret returns [ErrRejected], and a wrong key type [ErrMapMismatch]. An unknown map is no
+// error. [Cache.WaitReady] checks that a member accepts the client.
 //
 // GetOrLoad calls its function, and caches nothing. Other calls that can fail return [errors.ErrUnsupported].
 // [Map.Get] always misses, so never consult a deny list, such as a map of revoked tokens, in a client.
