@@ -121,7 +121,8 @@ func (c *call) send(ctx context.Context, r Request) error {
 // takes long, and the earlier ones continue. A timeout instead could not tell a dead member from a slow link.
 func (c *Client) tryAll(ctx context.Context, addrs []string, r Request) []outcome {
 	deadline, _ := ctx.Deadline()
-	delay := min(time.Until(deadline)/3, maxAttemptDelay)
+	share := time.Until(deadline) / time.Duration(len(addrs)+1) // so that even the last address has time
+	delay := min(share, maxAttemptDelay)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	first := int(c.first.Load())

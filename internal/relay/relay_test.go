@@ -114,6 +114,26 @@ func TestClientDoesNotDependOnTheClose(t *testing.T) {
 	})
 }
 
+func TestClientReachesTheLastAddressInTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dial := func(ctx context.Context, addr string) (net.Conn, error) {
+			if addr != "g:1" { // it drops packets
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			client, member := net.Pipe()
+			go Serve(member, nil)
+			return client, nil
+		}
+		seeds := discovery.NewSeeds(discovery.Host{}, strings.Fields("a:1 b:1 c:1 d:1 e:1 f:1 g:1"))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := NewClient(seeds, dial, nil).Ping(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestSplitRequestsAreValidAndComplete(t *testing.T) {
 	for size, count := range map[int]int{0: 3000, 16: 3000, 1000: 100, command.MaxKey: 3} {
 		var sent, received []Key
