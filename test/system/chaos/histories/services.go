@@ -390,6 +390,11 @@ func (w *world) heal() {
 	w.recordLinks()
 }
 
+// hadStaleDNS implements [workload.Run.HadStaleDNS], once the history has ended.
+func (w *world) hadStaleDNS(from, to time.Duration) bool {
+	return slices.ContainsFunc(w.staleDNS, span{from, to}.overlaps)
+}
+
 // breakDNS makes DNS responses stale or truncated.
 func (w *world) breakDNS(stale bool, limit int) {
 	w.dns.configure(stale, limit)

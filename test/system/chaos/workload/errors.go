@@ -57,8 +57,11 @@ func mayFail(run *Run, e *Event) bool {
 		return e.Result.Stopped
 	case !run.InProcess && (e.Result.Stopped || e.Result.Outcome == call.Unknown): // a full disk, or no response
 		return true
+	case isClientRemoval(e) && !e.failedWith(imdgo.ErrTimeout): // all its seeds may lead to another cluster
+		isForeign := e.failedWith(imdgo.ErrRejected) && strings.Contains(e.Result.Error, "cluster name mismatch")
+		return isForeign && run.HadStaleDNS != nil && run.HadStaleDNS(e.From, e.To)
 	case isClientRemoval(e): // it tries until its deadline
-		return e.failedWith(imdgo.ErrTimeout) && e.To-e.From >= e.Call.Timeout
+		return e.To-e.From >= e.Call.Timeout
 	case isInvalidation(e):
 		return false
 	case isLoad(e):

@@ -53,6 +53,19 @@ func TestOnlyDocumentedErrorsAreExcused(t *testing.T) {
 	}
 }
 
+func TestOnlyStaleDNSExcusesARejectedClient(t *testing.T) {
+	var h history
+	h.add("a", 1, 2, call.Call{Kind: call.Delete, ClientMode: true},
+		call.Result{Outcome: call.Rejected, Error: "imdgo: rejected: cluster name mismatch"})
+	for _, isStale := range []bool{false, true} {
+		run := runAfter(Disruption)
+		run.HadStaleDNS = func(_, _ time.Duration) bool { return isStale }
+		if v := checkErrors(run, h); (v == nil) != isStale {
+			t.Errorf("stale DNS: %v; got violation %v", isStale, v)
+		}
+	}
+}
+
 // A fault ends at 10 s, and the cluster has recovered at 20 s. A round trip takes 10 ms.
 func TestFailuresNeedACause(t *testing.T) {
 	const ms, sec = time.Millisecond, time.Second

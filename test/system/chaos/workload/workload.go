@@ -197,6 +197,8 @@ type Run struct {
 	Outages []Outage
 	// Faults records the faults.
 	Faults *FaultLog
+	// HadStaleDNS reports whether DNS was stale between two times of the run. It is nil if the run has no DNS.
+	HadStaleDNS func(from, to time.Duration) bool
 	// Seed seeds the clients' random choices.
 	Seed uint64
 	// Start is when the run started.
