@@ -91,7 +91,6 @@ func (g *Group) startFetch(r *request, waiters []*waiter) {
 	f.mustLoad = r.isLate
 	for _, w := range waiters {
 		f.mustLoad = f.mustLoad || w.hasWaited || w.isAlone || w.hasRefused
-		f.isSecond = f.isSecond || slices.ContainsFunc(g.keys[r.key(w.Key)].flights, (*flight).isLoading)
 		fl := g.addFlight(f, w.Hit)
 		fl.isReload = w.isReload
 	}
