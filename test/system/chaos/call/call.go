@@ -178,7 +178,6 @@ type Node struct {
 	Index, Hash  uint64 // the applied log index, and the hash of the state at that index
 	Used, Budget int64  // memory, in bytes
 	IsLeader     bool
-	Readable     bool
 	Partitions   []Partition
 }
 
@@ -411,7 +410,6 @@ func (c *Caller) inspect() Node {
 		Used:       s.UsedBytes,
 		Budget:     s.BudgetBytes,
 		IsLeader:   s.Role == monitor.RoleLeader,
-		Readable:   c.cache.Readable() == nil,
 		Partitions: partitions,
 	}
 }
