@@ -92,6 +92,22 @@ func (r *record) split(previous string, until time.Duration) *formation {
 	return f
 }
 
+func TestNodeHasNoSeedOnlyOnceAllHaveStopped(t *testing.T) {
+	r := newRecord(&service{discovery: byName})
+	r.e.currentSeeds = []*node{r.a, r.b}
+	for _, stopped := range r.e.currentSeeds {
+		delete(r.running, stopped)
+		r.recordLinks()
+		now := time.Since(r.start)
+		if got, want := r.hadNoSeed("e", now), stopped == r.b; got != want {
+			t.Errorf("after %s has stopped, hadNoSeed(e) = %v, want %v", stopped.name, got, want)
+		}
+		if r.hadNoSeed("d", now) {
+			t.Errorf("after %s has stopped, d has no seed, although it lists all nodes", stopped.name)
+		}
+	}
+}
+
 func TestSplitBrainExcuses(t *testing.T) {
 	during := span{90 * sec, 110 * sec}
 	for _, tt := range []struct {

@@ -75,7 +75,8 @@ func (p *planner) execute(cfg Config) (r Result, check func(*Result)) {
 	for i, s := range w.services {
 		newRun := func(c workload.Cluster, pace time.Duration) *workload.Run {
 			return &workload.Run{Cluster: c, Pace: pace, Seed: cfg.Seed + uint64(i), Start: w.start, InProcess: true,
-				RoundTrip: 2 * w.latency, Faults: w.faults, HadStaleDNS: w.hadStaleDNS, Judged: r.Judged}
+				RoundTrip: 2 * w.latency, Faults: w.faults, HadStaleDNS: w.hadStaleDNS, HadNoSeed: s.hadNoSeed,
+				Judged: r.Judged}
 		}
 		perCluster := newRun(s, 3*time.Second)
 		s.commits = newRun(acrossClusters{s}, 500*time.Millisecond)

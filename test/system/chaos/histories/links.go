@@ -1,6 +1,7 @@
 package histories
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
@@ -26,6 +27,7 @@ const (
 	unresolved                       // DNS has a stale record of a seed, or may omit it from a truncated response
 	unlisted                         // the other node is a seed, but not in this node's seed list
 	rejected                         // the link is also cut, but by a firewall, so the other node seems to have exited
+	noSeed                           // none of the node's seeds is running, so the link has no other node
 )
 
 // link is a pair of nodes, and the fault between them.
@@ -61,6 +63,9 @@ func (w *world) recordLinks() {
 	current := map[link]bool{}
 	for _, s := range w.services {
 		for from := range s.running {
+			if !slices.ContainsFunc(slices.Collect(maps.Keys(s.running)), from.lists) {
+				current[link{from: from, fault: noSeed}] = true
+			}
 			for to := range s.running {
 				if from != to && w.isCut(from, to) {
 					current[link{from, to, cut}] = true
@@ -117,6 +122,11 @@ func (w *world) wasBroken(t span, faults linkFault, match func(link) bool) bool 
 	return slices.ContainsFunc(w.brokenLinks, func(l brokenLink) bool {
 		return l.fault&faults != 0 && l.overlaps(t) && match(l.link)
 	})
+}
+
+// hadNoSeed reports whether none of the named node's seeds was running at the given time. The history must have ended.
+func (s *service) hadNoSeed(name string, at time.Duration) bool {
+	return s.wasBroken(span{at, at}, noSeed, func(l link) bool { return l.from.service == s && l.from.name == name })
 }
 
 func among(nodes []*node) func(link) bool {

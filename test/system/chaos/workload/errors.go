@@ -100,6 +100,8 @@ func mayBeUnavailable(run *Run, e *Event, calls []*Event) bool {
 		return true
 	case took < e.Call.Timeout:
 		return false
+	case isClientRemoval(e) && run.HadNoSeed != nil && run.HadNoSeed(e.Node, e.To): // it knows no other member
+		return true
 	case !run.InProcess: // a busy machine can delay anything
 		return true
 	}

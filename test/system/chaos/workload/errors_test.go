@@ -66,6 +66,21 @@ func TestOnlyStaleDNSExcusesARejectedClient(t *testing.T) {
 	}
 }
 
+func TestStoppedSeedsExcuseOnlyAClient(t *testing.T) {
+	for _, c := range []struct{ isClient, hasNoSeed, isExcused bool }{
+		{true, true, true}, {true, false, false}, {false, true, false},
+	} {
+		e := &Event{Call: call.Call{Kind: call.Delete, ClientMode: c.isClient, Timeout: 4 * time.Second},
+			From: 5 * time.Second, To: 9 * time.Second,
+			Result: call.Result{Outcome: call.Rejected, Error: imdgo.ErrTimeout.Error()}}
+		run := runAfter(NoEffect)
+		run.HadNoSeed = func(string, time.Duration) bool { return c.hasNoSeed }
+		if v := checkErrors(run, []*Event{e}); (v == nil) != c.isExcused {
+			t.Errorf("%+v: got violation %v", c, v)
+		}
+	}
+}
+
 // A fault ends at 10 s, and the cluster has recovered at 20 s. A round trip takes 10 ms.
 func TestFailuresNeedACause(t *testing.T) {
 	const ms, sec = time.Millisecond, time.Second

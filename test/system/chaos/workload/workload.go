@@ -199,6 +199,8 @@ type Run struct {
 	Faults *FaultLog
 	// HadStaleDNS reports whether DNS was stale between two times of the run. It is nil if the run has no DNS.
 	HadStaleDNS func(from, to time.Duration) bool
+	// HadNoSeed reports whether none of a node's seeds was running at a time of the run. It may be nil.
+	HadNoSeed func(node string, at time.Duration) bool
 	// Seed seeds the clients' random choices.
 	Seed uint64
 	// Start is when the run started.
