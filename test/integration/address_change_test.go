@@ -100,6 +100,7 @@ func TestDataDirectoryOfCacheWithoutPort(t *testing.T) {
 
 // Leave empties the directory, and loses no entry, even of a partition that has no other replica.
 func TestDataDirectoryServesAnotherAddressAfterLeave(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -152,7 +153,7 @@ func (s *statefulSet) nodeIDs() (ids []string) {
 
 // DNS is stale for a minute, during which a pod's host name may lead to another node. No pod counts as lost.
 func TestHostNameKeepsDataDirectoryAtNewIPAddress(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	t.Parallel()
 	const staleFor = time.Minute
 	for name, restart := range map[string]func(*statefulSet){

@@ -430,7 +430,7 @@ func TestClientServesNothingElse(t *testing.T) {
 
 // This test is not parallel, because it measures the whole process.
 func TestClientsLeaveNothingBehind(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		ok(t, openPartitioned[int](t, c.Leader().Cache, "p").Set(ctx, "k", 1))

@@ -71,6 +71,7 @@ func TestFirstCallAfterRestartSeesTheEntries(t *testing.T) {
 
 // A command-line program uses a data directory as its cache between runs.
 func TestOnlyVoterHasItsEntriesAfterNew(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		opts := []imdgo.Option{imdgo.WithDataDir(t.TempDir()), imdgo.WithMemoryBytes(4 << 20)}

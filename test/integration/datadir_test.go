@@ -111,6 +111,7 @@ func checkAfter40Minutes(t *testing.T, m *imdgo.Map[string, int]) {
 }
 
 func TestSnapshotsSurviveFullRestart(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {

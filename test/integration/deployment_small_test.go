@@ -212,6 +212,7 @@ func TestCrashOfOneOfTwoUnlistedPodsWaitsForDNS(t *testing.T) {
 }
 
 func TestThreeReadyPodsTolerateOneCrashAfterFastRollout(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, m := range map[string]manifest{
 		"with Close":    {replicas: 3, quorum: 2},

@@ -83,6 +83,7 @@ func forEachLender(t *testing.T, test func(t *testing.T, c *imdgotest.Cluster, l
 const tenantShare = 7 << 19
 
 func TestMapsBorrowIdleMemoryAndReturnIt(t *testing.T) {
+	testtier.Long(t)
 	forEachLender(t, func(t *testing.T, c *imdgotest.Cluster, lenderKind, borrowerKind string) {
 		lender, borrower := openTenant(t, c.Node("n1").Cache, lenderKind),
 			openTenant(t, c.Node("n2").Cache, borrowerKind)

@@ -12,6 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testutil/testca"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // wantProbesFail calls WaitReady for 12 s, with the deadline of a startup probe. Every error must match want, which is
@@ -36,6 +37,7 @@ func wantProbesFail(t *testing.T, n *imdgotest.Node, want error, reason string) 
 
 // Of two nodes, the one with the lower name dials, so each case runs with a lower and a higher name than the members'.
 func TestRejectedNodeDoesNotReportNoLeader(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for _, name := range []string{"a", "z"} {
 		for mistake, test := range map[string]struct {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // These tests play the interleavings in the section "Members that start and stop" of docs/design/staleness.md.
@@ -247,6 +248,7 @@ func TestStartingMemberDelaysNoCall(t *testing.T) {
 }
 
 func TestRollingRestartDelaysNoInvalidation(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 4, 32<<20)
