@@ -106,6 +106,11 @@ func TestNodeHasNoSeedOnlyOnceAllHaveStopped(t *testing.T) {
 			t.Errorf("after %s has stopped, d has no seed, although it lists all nodes", stopped.name)
 		}
 	}
+	r.running[r.a] = &process{}
+	r.recordLinks()
+	if r.hadNoSeed("e", time.Since(r.start)+sec) {
+		t.Error("e has no seed after a has restarted")
+	}
 }
 
 func TestSplitBrainExcuses(t *testing.T) {

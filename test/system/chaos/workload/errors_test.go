@@ -74,7 +74,7 @@ func TestStoppedSeedsExcuseOnlyAClient(t *testing.T) {
 			From: 5 * time.Second, To: 9 * time.Second,
 			Result: call.Result{Outcome: call.Rejected, Error: imdgo.ErrTimeout.Error()}}
 		run := runAfter(NoEffect)
-		run.HadNoSeed = func(string, time.Duration) bool { return c.hasNoSeed }
+		run.HadNoSeed = func(_ string, at time.Duration) bool { return c.hasNoSeed && at == e.To }
 		if v := checkErrors(run, []*Event{e}); (v == nil) != c.isExcused {
 			t.Errorf("%+v: got violation %v", c, v)
 		}
