@@ -102,6 +102,35 @@ func TestCanceledSecondLoadDoesNotReleaseTheLease(t *testing.T) {
 	})
 }
 
+// A slowText takes its own duration to format.
+type slowText time.Duration
+
+func (d slowText) String() string {
+	time.Sleep(time.Duration(d))
+	return "bug"
+}
+
+// The goroutine of a failed load may stall after its flight has ended, here to log a panic. If it still held the lease,
+// a retry would share that, and then lose it.
+func TestRetryKeepsItsLeaseWhileAFailedLoadEnds(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.open()
+		f.startWithin(slow/2, maps[1], 1, func(context.Context, int) (int, error) {
+			time.Sleep(slow)
+			panic(slowText(slow))
+		}).wantErr(imdgo.ErrTimeout)
+		time.Sleep(slow)
+		f.equal("logged panics before the retry", f.log.count("event=load_panicked"), 0)
+
+		db := newDatabase(10 * slow)
+		f.start(maps[1], 1, db.load)
+		time.Sleep(slow)
+		f.equal("logged panics", f.log.count("event=load_panicked"), 1)
+		f.start(maps[2], 1, db.load).want(100)
+		f.wantQueries(db, 1)
+	})
+}
+
 func TestMapsOfDifferentTypesShareNoLoad(t *testing.T) {
 	run(t, 3, func(f *fixture) {
 		old := f.start(f.replicated(1, "m", imdgo.SchemaVersion(1)), 1, returning(1, 10*slow))
