@@ -329,6 +329,21 @@ func TestClientFollowsDNS(t *testing.T) {
 	})
 }
 
+func TestClientNeedsAListedMember(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		client := newClient(t, c, imdgo.WithMembers("n1"))
+		ok(t, client.Delete("k"))
+		c.Stop("n1")
+		ok(t, newClient(t, c).Delete("k"))
+		wantErr(t, client.Delete("k"), imdgo.ErrTimeout)
+		c.Start("n1")
+		c.WaitReady()
+		ok(t, client.Delete("k"))
+	})
+}
+
 // A command shares the options and the host of a member.
 func TestClientBesideAMember(t *testing.T) {
 	t.Parallel()
