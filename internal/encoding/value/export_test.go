@@ -5,18 +5,17 @@ import (
 	"reflect"
 )
 
-// DecodeWithLibrary checks b, and lets msgpack's reflection decode all of it.
-func (t *Typed[V]) DecodeWithLibrary(b []byte) (v V, err error) {
+// DecodeWithLibrary checks b, and lets msgpack's reflection decode all of it into the variable that pointer points to.
+func (p *Plan) DecodeWithLibrary(b []byte, pointer any) (err error) {
 	defer func() {
 		if recover() != nil {
 			err = errors.New("msgpack panicked")
 		}
 	}()
-	if err := checkFor(t.Plan, b, maxSlack); err != nil {
-		return v, err
+	if err := checkFor(p, b, maxSlack); err != nil {
+		return err
 	}
-	err = decodeWithLibrary(t.Plan, b, true, reflect.ValueOf(&v).Elem())
-	return v, err
+	return decodeWithLibrary(p, b, true, reflect.ValueOf(pointer).Elem())
 }
 
 // IsNative reports whether msgpack's reflection encodes the whole type.

@@ -95,7 +95,8 @@ func sameAsLibrary[V any](t *testing.T, c *value.Typed[V], b []byte, hasAny bool
 		}
 		return
 	}
-	want, wantErr := c.DecodeWithLibrary(b)
+	var want V
+	wantErr := c.Plan.DecodeWithLibrary(b, &want)
 	switch {
 	case value.HasQuirk(b), hasAny && (err != nil || wantErr != nil):
 	case (err == nil) != (wantErr == nil):

@@ -25,13 +25,19 @@ import (
 
 func mustCodec[V any](t testing.TB, codecs ...value.Codec) *value.Typed[V] {
 	t.Helper()
-	codec := value.As[V](mustPlan[V](t, codecs...))
+	codec := value.As[V](planOf(t, reflect.TypeFor[V](), codecs))
 	return &codec
 }
 
 func mustPlan[V any](t testing.TB, codecs ...value.Codec) *value.Plan {
 	t.Helper()
-	p, err := value.NewPlan(reflect.TypeFor[V](), codecs)
+	return planOf(t, reflect.TypeFor[V](), codecs)
+}
+
+// planOf is not generic, because the tests would compile it for hundreds of types.
+func planOf(t testing.TB, typ reflect.Type, codecs []value.Codec) *value.Plan {
+	t.Helper()
+	p, err := value.NewPlan(typ, codecs)
 	if err != nil {
 		t.Fatal(err)
 	}
