@@ -184,23 +184,18 @@ func BenchmarkJoin(b *testing.B) {
 	}
 }
 
-// colocatedKey is a key type whose entries all map to one partition.
-type colocatedKey int
-
-func (colocatedKey) PartitionKey() string { return "" }
-
 // BenchmarkMovePartition makes a node leave, which moves its replica of a partition with 200,000 entries of
 // 100 bytes. It reports the duration of Leave, the slowest write during it, and the slowest write in the
 // preceding second. All three nodes share this process. Run it with -benchtime 10x.
 func BenchmarkMovePartition(b *testing.B) {
 	const entries = 200_000
 	caches := tcpNodes(b, 3)
-	large, err := imdgo.OpenPartitionedMap[colocatedKey, []byte](caches[0], "large")
+	large, err := imdgo.OpenPartitionedMap[oneTenant, []byte](caches[0], "large")
 	ok(b, err)
 	for from := 0; from < entries; from += 10_000 {
-		many := make(map[colocatedKey][]byte)
+		many := make(map[oneTenant][]byte)
 		for i := from; i < from+10_000; i++ {
-			many[colocatedKey(i)] = make([]byte, 100)
+			many[oneTenant(i)] = make([]byte, 100)
 		}
 		ok(b, large.SetMany(ctx, many))
 	}

@@ -78,13 +78,13 @@ type valuelessContext struct{ context.Context }
 func (valuelessContext) Value(any) any { panic("no values") }
 
 // faultyValue returns errNilPointer from the marshaling method that it names.
-type faultyValue struct{ method string }
+type faultyValue string
 
 func (v faultyValue) MarshalBinary() ([]byte, error) {
-	if v.method == "marshal" {
+	if v == "marshal" {
 		return nil, errNilPointer
 	}
-	return []byte(v.method), nil
+	return []byte(v), nil
 }
 
 func (*faultyValue) UnmarshalBinary([]byte) error { return errNilPointer }
@@ -142,14 +142,12 @@ var mistakeSpecs = []spec{
 	}},
 	{"a nil pointer from a marshaler fails only its call", func(t *testing.T, s *fixture) {
 		m := openOn[faultyValue](t, s, "n1")
-		wantErr(t, m.Set(ctx, "k", faultyValue{"marshal"}), imdgo.ErrInvalid)
-		for _, method := range []string{"marshal", "unmarshal"} {
-			_, err := m.GetOrLoad(ctx, "k", func(context.Context, string) (faultyValue, error) {
-				return faultyValue{method}, nil
-			})
+		wantErr(t, m.Set(ctx, "k", "marshal"), imdgo.ErrInvalid)
+		for _, method := range []faultyValue{"marshal", "unmarshal"} {
+			_, err := m.GetOrLoad(ctx, "k", loadValue(method))
 			ok(t, err)
 		}
-		ok(t, m.Set(ctx, "k", faultyValue{"unmarshal"}))
+		ok(t, m.Set(ctx, "k", "unmarshal"))
 		_, err := m.GetEntry(ctx, "k")
 		wantErr(t, err, imdgo.ErrMapMismatch)
 		if errors.Is(err, imdgo.ErrClosed) {

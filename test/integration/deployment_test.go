@@ -58,7 +58,7 @@ type kubePod struct {
 type container struct {
 	cache    *imdgo.Cache
 	products *imdgo.Map[int, int]
-	sessions *imdgo.Map[int, bool]
+	sessions *imdgo.Map[int, int]
 	log      *lockedBuffer // its warnings and errors
 }
 
@@ -212,7 +212,7 @@ func (d *kubeDeployment) start(p *kubePod) *container {
 		imdgo.WithLogger(slog.New(slog.NewTextHandler(c.log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
 	ok(d.t, err)
 	c.products = open[int, int](d.t, c.cache, "products", imdgo.TTL(time.Hour))
-	c.sessions = open[int, bool](d.t, c.cache, "sessions", imdgo.TTL(24*time.Hour), imdgo.WaitForAll())
+	c.sessions = open[int, int](d.t, c.cache, "sessions", imdgo.TTL(24*time.Hour), imdgo.WaitForAll())
 	d.locked(func() { p.container = c })
 	return c
 }
@@ -335,7 +335,7 @@ func (d *kubeDeployment) request() {
 	if err != nil && slices.Contains(d.ready(), c) {
 		d.t.Errorf("GetOrLoad on a ready pod: %v", err)
 	}
-	err = c.sessions.Set(ctx, id, true)
+	err = c.sessions.Set(ctx, id, 1)
 	if err != nil {
 		return // see wantWritePause
 	}
@@ -380,7 +380,7 @@ func (d *kubeDeployment) wantHealed(maxPause time.Duration) {
 	time.Sleep(min(maxPause, recoveryPause) + time.Second) // for further requests
 	d.wantWritePause(maxPause)
 	for _, c := range d.ready() {
-		ok(d.t, c.sessions.Set(ctx, 0, true))
+		ok(d.t, c.sessions.Set(ctx, 0, 1))
 	}
 	atMost(d.t, "lost sessions", d.lostSessions(), 0)
 }

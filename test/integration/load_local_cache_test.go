@@ -91,7 +91,7 @@ func TestCallersShareALoadDuringAnOutage(t *testing.T) {
 }
 
 // unreadable can be encoded, but not decoded.
-type unreadable struct{ N int }
+type unreadable int
 
 func (unreadable) MarshalBinary() ([]byte, error) { return []byte{1}, nil }
 func (*unreadable) UnmarshalBinary([]byte) error  { return errors.New("unreadable") }
@@ -103,7 +103,7 @@ func TestUnreadableValueIsNotCachedLocally(t *testing.T) {
 		m := openOn[unreadable](t, s, isolateFollower(s).Name)
 		defer s.Heal()
 		for n := range 2 {
-			wantLoad(t, m, "k", loadValue(unreadable{n + 1}), unreadable{n + 1})
+			wantLoad(t, m, "k", loadValue(unreadable(n+1)), unreadable(n+1))
 		}
 	})
 }

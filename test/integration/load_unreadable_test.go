@@ -39,16 +39,15 @@ func TestUnreadableLoadedValueIsNotStored(t *testing.T) {
 
 func TestMissDecodesItsValueOnce(t *testing.T) {
 	t.Parallel()
-	type plan struct{ Name string }
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.start(t)
 		var calls atomic.Int64
-		m := openOn[plan](t, s, "n1", imdgo.Codec(json.Marshal, func(data []byte, v any) error {
+		m := openOn[productV1](t, s, "n1", imdgo.Codec(json.Marshal, func(data []byte, v any) error {
 			calls.Add(1)
 			return json.Unmarshal(data, v)
 		}))
-		v, err := m.GetOrLoad(ctx, "k", func(context.Context, string) (plan, error) { return plan{"free"}, nil })
+		v, err := m.GetOrLoad(ctx, "k", loadValue(productV1{7}))
 		time.Sleep(time.Second)
-		wantResults(t, result(v, err), "{free} <nil>", result(calls.Load()), "1")
+		wantResults(t, result(v, err), "{7} <nil>", result(calls.Load()), "1")
 	})
 }

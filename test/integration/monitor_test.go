@@ -42,7 +42,7 @@ func TestEveryNodeReportsClusterWideMapStats(t *testing.T) {
 		for i, n := range c.Nodes() {
 			sessions := open[string, string](t, n.Cache, "sessions", imdgo.TTL(time.Hour),
 				imdgo.MaxEntries(500), imdgo.LRU)
-			catalog, err := imdgo.OpenPartitionedMap[int, float64](n.Cache, "catalog", imdgo.MaxBytes(1<<20))
+			catalog, err := imdgo.OpenPartitionedMap[int, int](n.Cache, "catalog", imdgo.MaxBytes(1<<20))
 			ok(t, err)
 			for j := range 10 {
 				ok(t, sessions.Set(ctx, fmt.Sprint(i, j), "x"))

@@ -20,10 +20,11 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// These are the types that two releases of a program store in the same map.
+// These are the types that successive releases of a program store in the same map.
 type (
 	productV1 struct{ Price int }
 	productV2 struct{ Cents int }
+	productV3 struct{ Price string }
 )
 
 // release is one release of a program. It reads a database row through a map, and counts its database
@@ -512,21 +513,15 @@ func TestValueThatIsCachedDuringAnOutageIsAHit(t *testing.T) {
 	}, imdgo.TTLFunc(func(string, int) time.Duration { return time.Second }))
 }
 
-// These are the types that two releases of a service store in the same map.
-type (
-	oldRelease struct{ N int }
-	newRelease struct{ N string }
-)
-
 // The program has changed a field's type but kept its schema version.
 func TestEntryOfAnotherTypeIsReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log lockedBuffer
 		c := newSingleNode(t, imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
-		old := open[string, oldRelease](t, c, "orders", imdgo.SchemaVersion(1))
-		m := open[string, newRelease](t, c, "orders", imdgo.SchemaVersion(1))
-		ok(t, old.Set(ctx, "k", oldRelease{7}, imdgo.TTL(time.Hour)))
+		old := open[string, productV1](t, c, "orders", imdgo.SchemaVersion(1))
+		m := open[string, productV3](t, c, "orders", imdgo.SchemaVersion(1))
+		ok(t, old.Set(ctx, "k", productV1{7}, imdgo.TTL(time.Hour)))
 		before := c.Stats()
 		if v, found := m.Get("k"); found {
 			t.Errorf("Get returned %v", v)
@@ -544,29 +539,29 @@ func TestEntryOfAnotherTypeIsReplaced(t *testing.T) {
 		}
 		// The undecodable entry still counts as present: it takes up memory, and may be another node's
 		// lock.
-		now, stored, err := m.SetIfAbsent(ctx, "k", newRelease{"of SetIfAbsent"})
+		now, stored, err := m.SetIfAbsent(ctx, "k", productV3{"of SetIfAbsent"})
 		if m.Len() != 1 || stored || now == 0 || now != e.Version || err != nil {
 			t.Errorf("Len %d, SetIfAbsent %v, %v, %v, GetEntry has version %d", m.Len(), now, stored, err, e.Version)
 		}
 		loads := 0
 		for range 3 {
-			v, err := m.GetOrLoad(ctx, "k", func(context.Context, string) (newRelease, error) {
+			v, err := m.GetOrLoad(ctx, "k", func(context.Context, string) (productV3, error) {
 				loads++
-				return newRelease{"loaded"}, nil
+				return productV3{"loaded"}, nil
 			})
-			if v.N != "loaded" || err != nil {
+			if v.Price != "loaded" || err != nil {
 				t.Errorf("GetOrLoad returned %v, %v", v, err)
 			}
 		}
 		if loads != 1 {
 			t.Errorf("%d loads, want 1", loads)
 		}
-		warnings := log.count("map=orders type=integration.newRelease")
+		warnings := log.count("map=orders type=integration.productV3")
 		time.Sleep(time.Minute)
-		ok(t, old.Set(ctx, "k", oldRelease{7}))
+		ok(t, old.Set(ctx, "k", productV1{7}))
 		m.Get("k")
 		m.Get("k")
-		if again := log.count("map=orders type=integration.newRelease"); warnings != 1 || again != 2 {
+		if again := log.count("map=orders type=integration.productV3"); warnings != 1 || again != 2 {
 			t.Errorf("%d warnings in the first minute, %d after the second:\n%s", warnings, again, log.String())
 		}
 	})

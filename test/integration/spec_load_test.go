@@ -225,7 +225,7 @@ var loadSpecs = []spec{
 	{"the first caller gets the type that later ones get", func(t *testing.T, s *fixture) {
 		m := openOn[any](t, s, "n1")
 		for name, v := range map[string]any{"int": 7, "uint8": uint8(7), "slice": []int{7},
-			"struct": oldRelease{7}, "time": time.Unix(7, 0).UTC(), "nil": nil} {
+			"struct": productV1{7}, "time": time.Unix(7, 0).UTC(), "nil": nil} {
 			first, err := m.GetOrLoad(ctx, name, loadValue(v))
 			ok(t, err)
 			wantLoad(t, m, name, loadValue[any]("loaded twice"), first)
@@ -242,7 +242,7 @@ var loadSpecs = []spec{
 	}},
 	{"loads of two types are separate", func(t *testing.T, s *fixture) {
 		var callers sync.WaitGroup
-		callers.Go(func() { wantLoad(t, openOn[oldRelease](t, s, "n1"), "k", loadValue(oldRelease{7}), oldRelease{7}) })
+		callers.Go(func() { wantLoad(t, openOn[productV1](t, s, "n1"), "k", loadValue(productV1{7}), productV1{7}) })
 		synctest.Wait()
 		callers.Go(func() {
 			wantLoad(t, openOn[any](t, s, "n1"), "k", func(context.Context, string) (any, error) {
@@ -251,14 +251,14 @@ var loadSpecs = []spec{
 			}, any("seven"))
 		})
 		callers.Wait()
-		wantResults(t, readStored(openOn[oldRelease](t, s, "n1"), "k"), "{7}")
+		wantResults(t, readStored(openOn[productV1](t, s, "n1"), "k"), "{7}")
 	}},
 	{"two releases do not overwrite each other's value forever", func(t *testing.T, s *fixture) {
 		versions := make(map[imdgo.Version]bool)
 		for range 5 {
-			wantLoad(t, openOn[oldRelease](t, s, "n1"), "k", loadValue(oldRelease{7}), oldRelease{7})
-			wantLoad(t, openOn[newRelease](t, s, "n1"), "k", loadValue(newRelease{"seven"}), newRelease{"seven"})
-			e, _ := openOn[oldRelease](t, s, "n1").GetEntry(ctx, "k")
+			wantLoad(t, openOn[productV1](t, s, "n1"), "k", loadValue(productV1{7}), productV1{7})
+			wantLoad(t, openOn[productV3](t, s, "n1"), "k", loadValue(productV3{"seven"}), productV3{"seven"})
+			e, _ := openOn[productV1](t, s, "n1").GetEntry(ctx, "k")
 			versions[e.Version] = true
 		}
 		if len(versions) > 2 {

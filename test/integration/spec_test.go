@@ -304,8 +304,8 @@ var errorSpecs = []spec{
 			t.Errorf("GetOrLoad returned %q, %v", v, err)
 		}
 		s.name += ", and a value has one schema version"
-		ok(t, openOn[oldRelease](t, s, "n1").Set(ctx, "k", oldRelease{7}))
-		e, err := openOn[newRelease](t, s, "n1").GetEntry(ctx, "k")
+		ok(t, openOn[productV1](t, s, "n1").Set(ctx, "k", productV1{7}))
+		e, err := openOn[productV3](t, s, "n1").GetEntry(ctx, "k")
 		if wantErr(t, err, imdgo.ErrMapMismatch); e.Version == 0 {
 			t.Error("the entry has no version")
 		}

@@ -151,15 +151,15 @@ var updateSpecs = []spec{
 		wantResults(t, readLatest(m, "k"), "1", ttlSeconds[int](t, s, "k"), "none")
 	}},
 	{"change gets a copy of the old value", func(t *testing.T, s *fixture) {
-		m := openOn[map[string]int](t, s, "n1")
-		ok(t, m.Set(ctx, "k", map[string]int{"tea": 1}))
+		m := openOn[tally](t, s, "n1")
+		ok(t, m.Set(ctx, "k", tally{7: 1}))
 		shared, _ := m.GetEntry(ctx, "k")
-		var sums [2]map[string]int
-		add := func(cart map[string]int, _ bool) (map[string]int, error) { cart["tea"]++; return cart, nil }
+		var sums [2]tally
+		add := func(old tally, _ bool) (tally, error) { old[7]++; return old, nil }
 		inOneBatch(m, "k",
 			func() { sums[0], _ = m.Update(ctx, "k", add) },
 			func() { sums[1], _ = m.Update(ctx, "k", add) })
-		wantResults(t, result(shared.Value, sums), "map[tea:1] [map[tea:2] map[tea:3]]")
+		wantResults(t, result(shared.Value, sums), "map[7:1] [map[7:2] map[7:3]]")
 	}},
 	{"a failing change affects only its caller", func(t *testing.T, s *fixture) {
 		m := openOn[string](t, s, "n1")
@@ -258,9 +258,7 @@ var updateSpecs = []spec{
 }
 
 // testIntegerLimits checks that Increment reaches, but does not exceed, the limits of V.
-func testIntegerLimits[V interface {
-	~int8 | ~int16 | ~int32 | ~int64 | ~int | ~uint8 | ~uint16 | ~uint32 | ~uint64 | ~uint
-}](t *testing.T, s *fixture, lowest, highest V) {
+func testIntegerLimits[V ~int8 | ~int64 | ~int | ~uint8 | ~uint64](t *testing.T, s *fixture, lowest, highest V) {
 	t.Helper()
 	m, one := openOn[V](t, s, "n2"), V(1)
 	for limit, step := range map[V]V{highest: 1, lowest: -one} {
@@ -280,15 +278,12 @@ var incrementSpecs = []spec{
 	{"no increment is lost", func(t *testing.T, s *fixture) {
 		testConcurrentCounting(t, s, func(m mapOf[int]) (int, error) { return m.Increment(ctx, "k", 1) })
 	}},
-	{"every integer type counts up to its limits", func(t *testing.T, s *fixture) {
+	// FuzzAdd in package value covers the other widths.
+	{"an integer counts up to the limits of its type", func(t *testing.T, s *fixture) {
 		testIntegerLimits[int8](t, s, math.MinInt8, math.MaxInt8)
-		testIntegerLimits[int16](t, s, math.MinInt16, math.MaxInt16)
-		testIntegerLimits[int32](t, s, math.MinInt32, math.MaxInt32)
 		testIntegerLimits[int](t, s, math.MinInt, math.MaxInt)
 		testIntegerLimits[time.Duration](t, s, math.MinInt64, math.MaxInt64)
 		testIntegerLimits[uint8](t, s, 0, math.MaxUint8)
-		testIntegerLimits[uint16](t, s, 0, math.MaxUint16)
-		testIntegerLimits[uint32](t, s, 0, math.MaxUint32)
 		testIntegerLimits[uint64](t, s, 0, math.MaxUint64)
 	}},
 	{"non-integer types cannot be incremented", func(t *testing.T, s *fixture) {

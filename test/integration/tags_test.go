@@ -330,13 +330,13 @@ func TestCallersShareOneLoadAfterAnInvalidation(t *testing.T) {
 }
 
 // slowlyDecoded takes a second to decode.
-type slowlyDecoded struct{ n byte }
+type slowlyDecoded byte
 
-func (v slowlyDecoded) MarshalBinary() ([]byte, error) { return []byte{v.n}, nil }
+func (v slowlyDecoded) MarshalBinary() ([]byte, error) { return []byte{byte(v)}, nil }
 
 func (v *slowlyDecoded) UnmarshalBinary(b []byte) error {
 	time.Sleep(time.Second)
-	v.n = b[0]
+	*v = slowlyDecoded(b[0])
 	return nil
 }
 
@@ -347,21 +347,21 @@ func TestCallerAfterTheInvalidationDoesNotShareAnEarlierLookup(t *testing.T) {
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.start(t)
 		tags := imdgo.TagsFunc(func(string, slowlyDecoded) []string { return []string{"tea"} })
-		get := func(node string, after time.Duration, n byte) func() string {
+		get := func(node string, after time.Duration, n slowlyDecoded) func() string {
 			m := openOn[slowlyDecoded](t, s, node, tags)
 			ok(t, m.Delete(ctx, "other"))
 			return func() string {
 				time.Sleep(after)
 				return result(m.GetOrLoad(ctx, "k", func(context.Context, string) (slowlyDecoded, error) {
 					time.Sleep(100 * time.Millisecond)
-					return slowlyDecoded{n}, nil
+					return n, nil
 				}))
 			}
 		}
 		wantResults(t, staggered(get("n1", 0, 1), get("n2", time.Millisecond, 1), func() string {
 			time.Sleep(1300 * time.Millisecond)
 			return result(s.Node("n3").Cache.InvalidateTags(ctx, "tea"))
-		}, get("n2", 1600*time.Millisecond, 2)), "{1} <nil>; {1} <nil>; <nil>; {2} <nil>")
+		}, get("n2", 1600*time.Millisecond, 2)), "1 <nil>; 1 <nil>; <nil>; 2 <nil>")
 	})
 }
 

@@ -30,8 +30,8 @@ type typedMap[K imdgo.Key, V any] interface {
 // A tool changes a value on every node. Programs with the Go type read the new value.
 func TestToolEditsValueWithoutItsType(t *testing.T) {
 	t.Parallel()
-	edit := func(t *testing.T, c *imdgotest.Cluster, m typedMap[int, float64]) {
-		price, hour := 2.5, time.Hour
+	edit := func(t *testing.T, c *imdgotest.Cluster, m typedMap[int, int]) {
+		price, hour := 25, time.Hour
 		ok(t, m.Set(ctx, -42, price, imdgo.TTL(hour)))
 		for _, n := range c.Nodes() {
 			settle()
@@ -57,13 +57,13 @@ func TestToolEditsValueWithoutItsType(t *testing.T) {
 	t.Run("replicated", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := imdgotest.NewCluster(t, 3)
-			edit(t, c, open[int, float64](t, c.Leader().Cache, "prices"))
+			edit(t, c, open[int, int](t, c.Leader().Cache, "prices"))
 		})
 	})
 	t.Run("partitioned", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := imdgotest.NewCluster(t, 3)
-			m, err := imdgo.OpenPartitionedMap[int, float64](c.Leader().Cache, "prices")
+			m, err := imdgo.OpenPartitionedMap[int, int](c.Leader().Cache, "prices")
 			ok(t, err)
 			edit(t, c, m)
 		})

@@ -139,7 +139,7 @@ func TestRejectionsNameARemedy(t *testing.T) {
 		Key   *rsa.PrivateKey
 		Flags []flags
 	}
-	_, foreign := imdgo.OpenMap[string, signer](c, "m")
+	_, foreign := imdgo.OpenMap[string, *signer](c, "m")
 	_, whole := imdgo.OpenMap[string, *time.Location](c, "m")
 	_, unused := imdgo.OpenMap[string, int](c, "m", flagsCodec)
 	_, missing := imdgo.OpenMap[string, int](c, "m", imdgo.Codec(json.Marshal, nil))
