@@ -73,7 +73,7 @@ test/compat/newest:
 
 # The suites of test/system run one at a time, because some of them depend on real time. -count=1 is
 # needed because they read files outside their module, which Go's result cache does not track.
-SUITES := $(addprefix test/system/,alerts chaos console docs frameworks upgrade)
+SUITES := $(addprefix test/system/,alerts chaos console docs frameworks lint upgrade)
 
 .PHONY: $(SUITES) test/slowdisk
 test/system: $(SUITES)
@@ -83,13 +83,17 @@ $(SUITES):
 test/system/chaos:   TEST_FLAGS := -tags chaos
 test/system/docs:    TEST_FLAGS := -vet=off
 test/system/upgrade: TEST_FLAGS := -parallel 4
+test/system/lint:    export IMDGO_LONG := 1
 
 test/system/chaos: test/slowdisk
 test/slowdisk:
 	go test -tags chaos -run 'SlowDisk|BlockedStateMachine|StalePlacementTable|NonVoterLeader' ./test/integration
 
-.PHONY: lint lint/root lint/workflows $(MODULE_NAMES:%=lint/%)
-lint: lint/root lint/workflows $(MODULE_NAMES:%=lint/%) ## Run golangci-lint on all modules, and actionlint
+.PHONY: lint lint/rules lint/root lint/workflows $(MODULE_NAMES:%=lint/%)
+lint: lint/rules lint/root lint/workflows $(MODULE_NAMES:%=lint/%) ## Check the project's rules, and run the linters
+
+lint/rules:
+	go -C test/system test -count=1 ./lint
 
 lint/root: $(GOLANGCI_LINT)
 	@! gofmt -l . | sed 's/$$/: not formatted/' | grep . # golangci-lint skips files with other build tags
@@ -109,7 +113,7 @@ lint/workflows: $(ACTIONLINT)
 # The race detector slows tests down tenfold, so it runs only where there is a race to find. It skips
 # sequential packages. In the expensive, mostly sequential ones, it runs the tests whose names
 # indicate concurrent callers. All other packages, including new ones, run in full.
-RACE_SKIPPED := /cmd/|/examples/|/(codec|command|lint|openapi|placement|quorum)$$
+RACE_SKIPPED := /cmd/|/examples/|/(codec|command|openapi|placement|quorum)$$
 RACE_SAMPLED := /(eviction|fsm|integration|logstore|store|value)$$
 RACE_TESTS   := Concurrent|During|While|UnderLoad|Reader|Watch|Delivered|Canceled|ReadTable|BothKinds|AreReplaced|OnEveryNode|OneNodeLoads|PartialError|StructKey
 

@@ -28,7 +28,7 @@ func TestProseIsWrapped(t *testing.T) {
 		if *wrap {
 			return os.WriteFile(file, []byte(wrapped), 0o644)
 		}
-		t.Errorf("%s has prose beyond column %d; run go test ./test/lint -run ProseIsWrapped -wrap", file,
+		t.Errorf("%s has prose beyond column %d; run go -C test/system test ./lint -run Prose -wrap", file,
 			markdown.Width)
 		return nil
 	})

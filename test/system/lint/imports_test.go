@@ -14,8 +14,8 @@ import (
 
 const module = "github.com/inelpandzic/imdgo"
 
-// root is the module's directory. All commands run there.
-const root = "../.."
+// root is the directory of the root module. All commands run there.
+const root = "../../.."
 
 // pkg is a package in the output of `go list`.
 type pkg struct {
@@ -70,7 +70,7 @@ func goList(args ...string) (map[string]*pkg, error) {
 	}
 }
 
-// listPackages returns all packages by import path, and this module's packages by directory.
+// listPackages returns all packages by import path, and those of the root module by directory.
 func listPackages(t *testing.T) (all, ours map[string]*pkg) {
 	t.Helper()
 	all, err := dependencies()
@@ -84,7 +84,7 @@ func listPackages(t *testing.T) (all, ours map[string]*pkg) {
 		}
 	}
 	if len(ours) < 5 {
-		t.Fatalf("this module has only %d packages: %v", len(ours), slices.Collect(maps.Keys(ours)))
+		t.Fatalf("the root module has only %d packages: %v", len(ours), slices.Collect(maps.Keys(ours)))
 	}
 	return all, ours
 }
