@@ -69,7 +69,7 @@ func TestWalkStopsWhenYieldReturnsFalse(t *testing.T) {
 // A walk yields a key. The key is then removed and added again at the end of the sequence, which the walk
 // has not reached yet.
 func TestWalkYieldsNoKeyTwice(t *testing.T) {
-	testtier.Standard(t)
+	testtier.Long(t)
 	const entries = manyEntries + segmentSize/2 // new entries join the last segment
 	for name, again := range map[string]func(key string) []op{
 		"deleted": func(key string) []op { return []op{del(key), set(key, "new", noTTL)} },

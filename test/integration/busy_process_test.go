@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // The test counts turns of the scheduler, so the speed of the machine does not matter. In one turn, the
 // application's runnable goroutines compute for 5 ms.
 func TestWriteInBusyProcessTakesFewTurns(t *testing.T) {
+	testtier.Long(t)
 	if raceDetector {
 		t.Skip("the race detector randomizes the scheduler")
 	}

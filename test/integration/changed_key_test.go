@@ -10,6 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // A release adds the locale to the key of a page.
@@ -220,6 +221,7 @@ func TestOpenMapChangesKeyTypeOfUnusedMap(t *testing.T) {
 
 // The stopped processes are still registered. If OpenMap failed, the release would exit before it could retire them.
 func TestEmptyMapOpensWithNewKeyTypeAfterAllMembersRestart(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.Cluster = imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()))
@@ -252,6 +254,7 @@ func TestEmptyMapOpensWithNewKeyTypeAfterAllMembersRestart(t *testing.T) {
 
 // Until n1 opens the sessions again, only its previous process declares the higher limit.
 func TestChangeOfKeyTypeKeepsOptionsOfOtherMaps(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
 		s.Cluster = imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()))

@@ -242,7 +242,7 @@ func TestLockHasOneHolderDuringFaults(t *testing.T) {
 // different version.
 func TestAcknowledgedWritesSurviveKills(t *testing.T) {
 	t.Parallel()
-	for _, size := range []int{3, 5} {
+	for _, size := range testtier.Pick([]int{3}, []int{3, 5}) {
 		t.Run(fmt.Sprint("nodes=", size), func(t *testing.T) {
 			forEachSeed(t, 3, func(t *testing.T, random *rand.Rand) { testWritesSurviveKills(t, size, random) })
 		})

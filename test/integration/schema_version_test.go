@@ -367,6 +367,7 @@ func TestTwoReleasesRunTogether(t *testing.T) {
 }
 
 func TestRemainingReleaseTakesOverTheEntries(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	for name, option := range map[string]imdgo.MapOption{
 		"TTL": imdgo.TTL(time.Hour), "MaxIdle": imdgo.MaxIdle(5 * time.Minute), "MaxEntries": imdgo.MaxEntries(1000),

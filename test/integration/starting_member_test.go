@@ -219,6 +219,7 @@ func TestSurvivorWithoutCheckInIsReadableDuringOutage(t *testing.T) {
 }
 
 func TestStartingMemberDelaysNoCall(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	test := func(leave, comeBack func(*farCluster), limit time.Duration) func(*testing.T, *farCluster) {
 		return func(t *testing.T, c *farCluster) {

@@ -21,27 +21,27 @@ import (
 // that matter, so that a bounded search reaches those. The seeds are a, b and c, unless DNS lists them.
 var origins = []struct {
 	name, commands string
-	quick, long    int // the depth in each tier
+	depth          int // of the search in the long tier
 }{
-	{"cold start", "start abc", 4, 6},
-	{"competing bootstrappers", "start abc; step ab; step ab", 4, 6},
-	{"promised", "start abc; step a; step a; step a; step a", 4, 6},
-	{"running", "cluster abc", 4, 7},
-	{"lagging voter", "cluster abc; isolate c; write a; heal", 4, 7},
-	{"rejoining voter", "cluster abc; restart c; round c; raft a; round c", 3, 6},
-	{"one of two voters lost", "cluster ab; start c; restart b; raft a; round a; skip 3s", 4, 6},
+	{"cold start", "start abc", 6},
+	{"competing bootstrappers", "start abc; step ab; step ab", 6},
+	{"promised", "start abc; step a; step a; step a; step a", 6},
+	{"running", "cluster abc", 7},
+	{"lagging voter", "cluster abc; isolate c; write a; heal", 7},
+	{"rejoining voter", "cluster abc; restart c; round c; raft a; round c", 6},
+	{"one of two voters lost", "cluster ab; start c; restart b; raft a; round a; skip 3s", 6},
 	{"two of four voters lost", "cluster abc; restart c; round c; raft a; round c; write a; " +
-		"restart c; raft ab; round ab; skip 3s; step ab; step ab", 4, 6},
-	{"two clusters", "cluster ab; isolate a; restart b; start c; wait 3s; write b", 3, 6},
-	{"two of three voters lost", "cluster abc; restart bc; raft a; round a; skip 3s", 3, 6},
-	{"one of two pods exited", "new dns=1; dns ab; cluster ab; kill b; raft a; round a; skip 3s", 4, 7},
+		"restart c; raft ab; round ab; skip 3s; step ab; step ab", 6},
+	{"two clusters", "cluster ab; isolate a; restart b; start c; wait 3s; write b", 6},
+	{"two of three voters lost", "cluster abc; restart bc; raft a; round a; skip 3s", 6},
+	{"one of two pods exited", "new dns=1; dns ab; cluster ab; kill b; raft a; round a; skip 3s", 7},
 	{"a restarted pod joins too late", "new dns=2; dns abc; cluster ab; restart b; round b; start c; raft a; " +
-		"round a; skip 3s", 3, 5},
-	{"a second pod joins", "new dns=1; dns a; cluster a; dns ab; start b; round b; raft a", 4, 7},
-	{"a third pod replaces one", "new dns=2; dns abc; cluster ab; kill b; start c; raft a; round a; skip 3s", 3, 6},
+		"round a; skip 3s", 5},
+	{"a second pod joins", "new dns=1; dns a; cluster a; dns ab; start b; round b; raft a", 7},
+	{"a third pod replaces one", "new dns=2; dns abc; cluster ab; kill b; start c; raft a; round a; skip 3s", 6},
 	{"firewall between two pods", "new dns=2; dns abc; cluster ab; reject a b; start c; raft ab; round ab; " +
-		"skip 3s; step ab; step ab", 3, 5},
-	{"three pods, one lagging", "new dns=2; dns abc; cluster abc; reject c ab; write a; raft c; round c", 3, 6},
+		"skip 3s; step ab; step ab", 5},
+	{"three pods, one lagging", "new dns=2; dns abc; cluster abc; reject c ab; write a; raft c; round c", 6},
 }
 
 // TestModel checks the invariants after every sequence of moves up to some depth, and that the nodes then form one
@@ -50,7 +50,7 @@ func TestModel(t *testing.T) {
 	testtier.Standard(t)
 	for _, o := range origins {
 		t.Run(o.name, func(t *testing.T) {
-			depth := testtier.Pick(o.quick, o.long)
+			depth := testtier.Pick(3, o.depth)
 			states, err := explore(t, origin(t, o.commands), depth)
 			if err != nil {
 				t.Fatal(err)

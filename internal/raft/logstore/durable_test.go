@@ -110,7 +110,7 @@ func (d *Durable) check(want []*raft.Log) error {
 // The log must behave like a slice, including across reopens.
 func TestDurableRandomOperations(t *testing.T) {
 	testtier.Standard(t)
-	for seed := range uint64(5) {
+	for seed := range testtier.Pick[uint64](2, 5) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		dir := t.TempDir()
 		d := open(t, dir, true)
