@@ -8,7 +8,7 @@ import (
 	"net"
 	"net/http/httptest"
 	"os"
-	"runtime"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
@@ -443,6 +443,13 @@ func TestClientServesNothingElse(t *testing.T) {
 	wantResults(t, result(response.Code), "200")
 }
 
+// countGoroutines counts the stacks in a dump. runtime.NumGoroutine may include goroutines that have just exited.
+func countGoroutines(t *testing.T) int {
+	var stacks strings.Builder
+	ok(t, pprof.Lookup("goroutine").WriteTo(&stacks, 2))
+	return strings.Count("\n"+stacks.String(), "\ngoroutine ")
+}
+
 // This test is not parallel, because it measures the whole process.
 func TestClientsLeaveNothingBehind(t *testing.T) {
 	testtier.Long(t)
@@ -466,7 +473,7 @@ func TestClientsLeaveNothingBehind(t *testing.T) {
 		measure := func() (goroutines int, state string) {
 			time.Sleep(70 * time.Second) // a lost member would have caused reloads by now
 			synctest.Wait()
-			goroutines = runtime.NumGoroutine()
+			goroutines = countGoroutines(t)
 			for _, n := range c.Nodes() {
 				cluster := n.Cache.Cluster()
 				state += fmt.Sprintln(len(cluster.Members()), len(cluster.Maps()), cluster.Problems(),
