@@ -87,32 +87,41 @@ func (noopMembership) Lead(context.Context)                   {}
 func (noopMembership) FirstVersion() uint64                   { return 0 }
 func (noopMembership) ReportReads(context.Context, []byte)    {}
 
+// startReplica runs a replica of the metadata group, which has yet to be bootstrapped.
+func startReplica(t *testing.T, m Membership) (*Group, *Replica, *rpc.Pool) {
+	g := NewMetadata(MetadataConfig{
+		Config: Config{
+			Timeout: time.Minute,
+			Budget:  memory.NewBudget(1<<30, false),
+			Log:     hclog.NewNullLogger(),
+			Fail:    func(err error) { t.Error(err) },
+		},
+		Source: clock.System{},
+	})
+	id, err := NewIdentity("a:1", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	id.SetCluster(7)
+	pool := rpc.NewPool(rpc.Config{Addr: "a:1", Self: id.Incarnation, Log: hclog.NewNullLogger(),
+		MaxMemory: 1 << 20})
+	r, err := g.Start(id, pool)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		g.Stop()
+		pool.Close()
+	})
+	r.Run(m)
+	return g, r, pool
+}
+
 // Raft enters the leader state before it records the leader's address. RaftStatus must name the leader even in
 // between.
 func TestStatusOfLeaderNamesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := NewMetadata(MetadataConfig{
-			Config: Config{
-				Timeout: time.Minute,
-				Budget:  memory.NewBudget(1<<30, false),
-				Log:     hclog.NewNullLogger(),
-				Fail:    func(err error) { t.Error(err) },
-			},
-			Source: clock.System{},
-		})
-		id, err := NewIdentity("a:1", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		id.SetCluster(7)
-		pool := rpc.NewPool(rpc.Config{Addr: "a:1", Self: id.Incarnation, Log: hclog.NewNullLogger(),
-			MaxMemory: 1 << 20})
-		r, err := g.Start(id, pool)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() { g.Stop(); pool.Close() }()
-		r.Run(noopMembership{})
+		g, r, pool := startReplica(t, noopMembership{})
 		leaderCalls, calls := 0, 0
 		observer := raft.NewObserver(nil, false, func(*raft.Observation) bool { // Raft waits until this returns
 			status := g.RaftStatus()
@@ -127,7 +136,7 @@ func TestStatusOfLeaderNamesItself(t *testing.T) {
 		})
 		r.raft.RegisterObserver(observer)
 		defer r.raft.DeregisterObserver(observer)
-		if err := r.Bootstrap(NewServers([]transport.NodeID{id.ID()}, nil)); err != nil {
+		if err := r.Bootstrap(NewServers([]transport.NodeID{r.ID()}, nil)); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
@@ -139,11 +148,11 @@ func TestStatusOfLeaderNamesItself(t *testing.T) {
 			Dial: func(context.Context, string, bool) (net.Conn, transport.Incarnation, error) {
 				here, there := net.Pipe()
 				go pool.Serve(there, 1)
-				return here, id.Incarnation, nil
+				return here, r.Incarnation, nil
 			},
 		})
 		defer other.Close()
-		candidate := raftrpc.New(raftrpc.Config{Pool: other, Cluster: id.Cluster, Term: r.currentTerm})
+		candidate := raftrpc.New(raftrpc.Config{Pool: other, Cluster: r.Cluster, Term: r.currentTerm})
 		if err := candidate.RequestVote("", r.ID().RaftAddress(), &raft.RequestVoteRequest{
 			Term:               r.currentTerm() + 1,
 			LeadershipTransfer: true,
