@@ -178,11 +178,14 @@ func (v *Voting) intercept(message any) (raft.RPCResponse, bool) {
 }
 
 // onRejected is called after Raft rejected a vote request. If the candidate's log is less up to date
-// than the local one, it calls [Membership.RejectedStaleCandidate].
+// than the local one, and its election may still be open, it calls [Membership.RejectedStaleCandidate].
 func (v *Voting) onRejected(req *raft.RequestVoteRequest) {
 	var last raft.Log
 	if err := v.replica.log.GetLog(v.replica.raft.LastIndex(), &last); err != nil {
 		return // the log is being compacted; leave the election to Raft's timeouts
+	}
+	if last.Term >= req.Term {
+		return // that election is over, and a campaign could disrupt a later one
 	}
 	isStale := last.Term > req.LastLogTerm || (last.Term == req.LastLogTerm && last.Index > req.LastLogIndex)
 	if m := v.membership.Load(); m != nil && isStale {
