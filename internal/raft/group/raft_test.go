@@ -28,12 +28,16 @@ func TestLateVoteRequestIsNoReasonToCampaign(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		current := r.currentTerm()
-		for term, want := range map[uint64]int{current - 1: 0, current: 0, current + 1: 1} {
+		logTerm := r.currentTerm()
+		// Raft adopts a candidate's term before it rejects the request, so only the log shows that an election is over.
+		if err := r.StepDown(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for term, want := range map[uint64]int{logTerm - 1: 0, logTerm: 0, logTerm + 1: 1} {
 			rejections.count = 0
 			r.Voting.onRejected(&raft.RequestVoteRequest{Term: term})
 			if rejections.count != want {
-				t.Errorf("request of term %d in term %d: got %d stale candidates, want %d", term, current,
+				t.Errorf("request of term %d, log of term %d: got %d stale candidates, want %d", term, logTerm,
 					rejections.count, want)
 			}
 		}
