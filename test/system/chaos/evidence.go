@@ -195,8 +195,8 @@ func (e evidence) summary() string {
 			found++
 		}
 	}
-	return fmt.Sprintf(summaryFormat, searchTable(e.latest()), strings.Join(slices.Sorted(maps.Keys(commits)), ", "),
-		found, len(bugs.All))
+	commitList := strings.Join(slices.Sorted(maps.Keys(commits)), " and ")
+	return fmt.Sprintf(summaryFormat, searchTable(e.latest()), commitList, found, len(bugs.All))
 }
 
 // latest returns the latest search of each mode.
