@@ -195,7 +195,7 @@ func (e evidence) summary() string {
 			found++
 		}
 	}
-	commitList := strings.Join(slices.Sorted(maps.Keys(commits)), " and ")
+	commitList := strings.Join(slices.Sorted(maps.Keys(commits)), " or ")
 	return fmt.Sprintf(summaryFormat, searchTable(e.latest()), commitList, found, len(bugs.All))
 }
 
