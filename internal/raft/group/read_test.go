@@ -1,7 +1,9 @@
 package group
 
 import (
+	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/memory"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // hookSource is a clock source that calls a hook the next time it is read.
@@ -77,4 +80,38 @@ func TestReadIndexIncludesConcurrentlyCompactedCommands(t *testing.T) {
 	if got := lastCommand(log, newest, func() uint64 { return log.lastApplied }); got != 7 {
 		t.Errorf("the read waits for entry %d, want 7", got)
 	}
+}
+
+// Until a new leader has committed an entry, its commit index may omit writes that the previous leader acknowledged.
+func TestReadIndexRequiresCommitInCurrentTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, r, _ := startReplica(t, noopMembership{})
+		if err := r.Bootstrap(NewServers([]transport.NodeID{r.ID()}, nil)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		results := make(chan error, 1)
+		observer := raft.NewObserver(nil, false, func(o *raft.Observation) bool { // Raft waits until this returns
+			if o.Data == raft.Leader {
+				_, err := r.ReadIndex(t.Context())
+				results <- err
+			}
+			return false
+		})
+		r.raft.RegisterObserver(observer)
+		defer r.raft.DeregisterObserver(observer)
+		if err := r.StepDown(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if len(results) == 0 {
+			t.Fatal("the node was not elected again")
+		}
+		if err := <-results; !errors.Is(err, errNotConfirmed) {
+			t.Errorf("before the first commit: got %v, want %v", err, errNotConfirmed)
+		}
+		if _, err := r.ReadIndex(t.Context()); err != nil {
+			t.Errorf("after the first commit: %v", err)
+		}
+	})
 }
