@@ -13,6 +13,9 @@ const (
 	// seeds that it lacks once a second.
 	contactTimeout = 2500 * time.Millisecond
 	maxRestartGap  = time.Second // between two incarnations, unless the process writes its data to disk
+	// admissionDelay is how long a network policy may refuse the connections of a new pod. A bootstrap after it must
+	// still end within the default timeout of WaitReady, because an address can refuse forever.
+	admissionDelay = 8 * time.Second
 	// warningDelay is how long a node lacks a cluster or a leader before it warns. A start or a recovery takes less.
 	warningDelay = 10 * time.Second
 	// maxYields is the number of attempts that a node aborts in favor of a competing bootstrapper. Without a limit,
@@ -23,6 +26,7 @@ const (
 // search is the state of a node without a cluster.
 type search struct {
 	poll            *Polled   // held while the seeds are checked
+	isEarly         bool      // the last poll started within the admissionDelay of the process
 	ready           bool      // the last poll allowed a bootstrap
 	yields          int       // see maxYields
 	survivor        string    // a member of a viable cluster, if the last poll showed one
@@ -50,6 +54,7 @@ func (m *Machine) stepDiscovering(e Event) {
 			m.search.ready = false
 			m.emit(Searching{Text: m.addressTaken() + "; waiting until it resolves to this node"})
 		} else if m.local.AddressChecked {
+			m.search.isEarly = m.since(m.processStarted) < admissionDelay
 			m.poll(m.searchTargets()...)
 		}
 	case Polled:
@@ -94,6 +99,11 @@ func (m *Machine) searchTargets() []string {
 // reportSearch explains what a node without a cluster waits for.
 func (m *Machine) reportSearch(s *survey) {
 	isOverdue := m.since(m.started) >= warningDelay
+	if m.search.survivor == "" && m.mayBeBlocked(s) {
+		m.emit(Searching{Text: m.describeSearch(s) + "; an address refuses connections, so this node waits up to " +
+			admissionDelay.String() + " for a network policy to admit it"})
+		return
+	}
 	if m.search.survivor == "" {
 		text := m.describeSearch(s) + "; start any missing nodes, or check WithMembers and WithBootstrapQuorum"
 		isHealing := m.since(m.search.survivorSeen) < warningDelay
@@ -155,8 +165,9 @@ func (m *Machine) considerBootstrap(s *survey) {
 	}
 	candidates := s.peers(m.isCandidate)
 	m.trackSurvivor(s)
-	m.search.ready = !m.search.survivorMayRecover(m.now) &&
-		m.seeds().hasQuorum(candidates, candidates) && m.seeds().isListedMajority(candidates, s.Listing)
+	mayMissCluster := m.search.survivorMayRecover(m.now) || m.mayBeBlocked(s)
+	hasQuorum := m.seeds().hasQuorum(candidates, candidates) && m.seeds().isListedMajority(candidates, s.Listing)
+	m.search.ready = hasQuorum && !mayMissCluster
 	defers := slices.ContainsFunc(candidates, func(r Peer) bool {
 		return r.CanBootstrap && r.ID.Name() < m.cfg.Self.Name()
 	})
@@ -166,6 +177,13 @@ func (m *Machine) considerBootstrap(s *survey) {
 		m.become(Bootstrapping, "a quorum of seeds has no cluster")
 		m.emit(RequestPromises{To: idsOf(candidates), Attempt: m.attempt.Attempt})
 	}
+}
+
+// mayBeBlocked reports whether an address in DNS that refuses connections may run a cluster nonetheless; see
+// admissionDelay. A static list needs no such wait, because its quorum counts the seeds that refuse.
+func (m *Machine) mayBeBlocked(s *survey) bool {
+	refuses := func(addr string) bool { return s.at(addr).Outcome == Refused }
+	return m.cfg.Dynamic && m.search.isEarly && slices.ContainsFunc(s.Seeds, refuses)
 }
 
 // survivorMayRecover reports whether a member of a viable cluster responds, or may be between two incarnations. A

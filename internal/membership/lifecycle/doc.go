@@ -57,7 +57,8 @@
 // Seeds are the configured addresses through which nodes find each other. A bootstrapper collects promises from
 // a quorum of them, and a node holds one promise at a time, so two bootstrappers cannot both succeed. With DNS,
 // a quorum is also a majority of the nodes that DNS lists. No node takes part in a bootstrap while it sees a cluster
-// that may still elect a leader or recover.
+// that may still elect a leader or recover. An address in DNS that refuses connections counts as having no node, but
+// not during the first 8 s of a process, when a network policy may be the cause.
 //
 // # Loss of the quorum
 //

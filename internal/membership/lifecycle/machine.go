@@ -81,6 +81,8 @@ type Machine struct {
 
 // memory is what an incarnation inherits from its predecessor in the same process.
 type memory struct {
+	processStarted time.Time
+
 	inSeeds     bool // only a poll in Discovering, Promised or Resuming can reset it
 	contacts    contacts
 	ignored     []transport.Incarnation // see [Machine.updateIgnored]
@@ -93,6 +95,7 @@ type memory struct {
 // New returns the Machine of an incarnation. previous is that of the process's preceding incarnation, or nil.
 func New(now time.Time, cfg Config, previous *Machine) *Machine {
 	m := &Machine{cfg: cfg, state: Discovering, cluster: cfg.Cluster, started: now, leaderlessSince: now}
+	m.processStarted = now
 	if previous != nil {
 		m.memory = previous.memory
 		m.promise = previous.nextPromise

@@ -66,6 +66,7 @@ type node struct {
 	request Action // it has recipients left
 	result  Event  // the machine has yet to see it
 
+	started       time.Time // of the process
 	duplicateSeen time.Time
 	splitBrain    []transport.ClusterID
 	missed        string // the addresses that the network hid from its last poll
@@ -86,7 +87,14 @@ const (
 	taken      fault = "taken"      // its address resolves to a duplicate
 	unchecked  fault = "unchecked"  // it has not dialed its own address yet
 	sharedSeed fault = "shared"     // one of its static seeds resolves to several nodes
+	unadmitted fault = "unadmitted" // during the first 7 s of each process, the members of a cluster refuse it
 )
+
+// isUnadmitted reports whether a network policy refuses the connections from n to another node.
+func (w *world) isUnadmitted(n, to *node) bool {
+	isNew := n.cluster == 0 && w.now.Sub(n.started) < 7*time.Second
+	return n.has(unadmitted) && isNew && to.cluster != 0
+}
 
 func (n *node) has(f fault) bool { return slices.Contains(n.faults, f) }
 
@@ -123,7 +131,7 @@ func (w *world) dial(n *node, addr string) (*node, Outcome) {
 	switch to := w.node(addr); {
 	case slices.ContainsFunc(w.cuts, blocks):
 		return nil, Silent
-	case to == nil || !to.running || slices.ContainsFunc(w.rejects, blocks):
+	case to == nil || !to.running || slices.ContainsFunc(w.rejects, blocks) || w.isUnadmitted(n, to):
 		return nil, Refused
 	case to.has(restarting):
 		return nil, Restarting
@@ -149,6 +157,7 @@ func (w *world) start(n *node) {
 		n.reincarnate(0)
 	}
 	n.splitBrain, n.duplicateSeen, n.votingDisabled = nil, time.Time{}, n.log.last.Index > 0
+	n.started = w.now
 	w.startMachine(n, nil)
 }
 

@@ -123,7 +123,11 @@ func (s *script) do(verb string, args []string) []string {
 		for _, name := range names {
 			s.doNode("start", name, args[1:])
 		}
-		for range 5 * time.Second / turn {
+		duration := 5 * time.Second
+		if slices.ContainsFunc(s.dns, func(name string) bool { return s.node(name) == nil }) {
+			duration = admissionDelay + time.Second
+		}
+		for range duration / turn {
 			s.run(turn)
 		}
 		s.write(s.node(s.node(names[0]).leader.Name()))
