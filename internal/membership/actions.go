@@ -82,10 +82,10 @@ func (d *driver) pollSeeds(ctx context.Context, also []string) ([]string, pollRe
 	return seeds, p
 }
 
-func (d *driver) polled(seeds []string, p pollResult) lifecycle.Polled {
+func (d *driver) polled(ctx context.Context, seeds []string, p pollResult) lifecycle.Polled {
 	e := lifecycle.Polled{Seeds: seeds, FoundSelf: slices.ContainsFunc(seeds, func(addr string) bool {
 		isAlias := p.responses[addr].Incarnation == d.metadata.Incarnation || errors.Is(p.errors[addr], rpc.ErrSelf)
-		return addr == d.metadata.Name || (isAlias && d.cfg.Seeds.IsLocal(addr))
+		return addr == d.metadata.Name || (isAlias && d.cfg.Seeds.IsLocal(ctx, addr))
 	})}
 	for addr, r := range p.responses {
 		peer := d.peerOf(&r.Header)
@@ -165,7 +165,7 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 		}
 	}
 	maps.Copy(p.responses, d.peers.poll(ctx, found).responses)
-	e := d.polled(seeds, p)
+	e := d.polled(ctx, seeds, p)
 	for _, row := range d.health.Table().Rows {
 		if row.IsVoter() {
 			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: validOrNone(row.ID()),

@@ -214,7 +214,8 @@ func (d *driver) perform(ctx context.Context, a lifecycle.Action) (lifecycle.Eve
 	case lifecycle.Campaign:
 		return nil, d.metadata.Campaign(ctx)
 	case lifecycle.Poll:
-		return d.polled(d.pollSeeds(ctx, a.Also)), nil
+		seeds, p := d.pollSeeds(ctx, a.Also)
+		return d.polled(ctx, seeds, p), nil
 	case lifecycle.PollMembers:
 		return d.pollMembers(ctx, a.Also), nil
 	case lifecycle.CheckSeeds:

@@ -188,19 +188,16 @@ func (s *Seeds) ServerName(addr string) string {
 	return host
 }
 
-// IsLocal reports whether a seed address resolves to this machine rather than to a load balancer. If in
-// doubt, it returns true.
-func (s *Seeds) IsLocal(addr string) bool {
+// IsLocal reports whether a seed address resolves to this machine rather than to a load balancer. It looks the name
+// up, because nothing refreshes the static seeds of a member. It returns true for the address of a dynamic seed, or
+// if the machine's addresses are unknown.
+func (s *Seeds) IsLocal(ctx context.Context, addr string) bool {
 	machine, err := s.host.addresses()
-	if err != nil || len(machine) == 0 {
+	if err != nil || len(machine) == 0 || !slices.Contains(s.seeds, addr) {
 		return true
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, t := range s.results[addr].targets {
-		return t.hasAny(machine)
-	}
-	return true // the address came from a dynamic seed
+	t := target{ips: s.Resolve(ctx, addr)}
+	return t.hasLoopback() || t.hasAny(machine)
 }
 
 // Shared describes a static seed that should identify a single node, but resolves to several addresses of

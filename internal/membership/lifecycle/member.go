@@ -204,7 +204,7 @@ func (m *Machine) advanceRole(clockKnown bool) {
 	default:
 		// Only seeds vote and count toward a recovery, and DNS may list this node late, or under another name.
 		m.inSeeds = m.inSeeds || slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name())
-		isUnlisted := m.cfg.Dynamic && !m.inSeeds
+		isUnlisted := !m.inSeeds && !m.cfg.AnyMayVote
 		if isUnlisted {
 			startTimer(&m.role.lastSelfLookup, m.now)
 		}

@@ -67,8 +67,8 @@ func TestRole(t *testing.T) {
 // DNS may list a node only after it has joined.
 func TestMemberFindsItselfAmongSeeds(t *testing.T) {
 	unlisted := func(leader transport.NodeID) *subject {
-		s := newSubject("ac", a1, b1)
-		s.cfg.Dynamic, s.inSeeds, s.Voters, s.Leader = true, false, []transport.NodeID{a1}, leader
+		s := newSubject("acd", a1, b1)
+		s.inSeeds, s.Voters, s.Leader = false, []transport.NodeID{a1}, leader
 		return s
 	}
 	s := unlisted(a1)
@@ -89,6 +89,12 @@ func TestMemberFindsItselfAmongSeeds(t *testing.T) {
 	s.SeedAddrs = letters("abc")
 	polls()
 	expect(t, "listed by name", s.Status().IsSeed, true)
+
+	s = unlisted(a1)
+	s.cfg.AnyMayVote = true
+	polls()
+	s.wait(selfLookupInterval)
+	expect(t, "polls although any node may vote", polls(), false)
 
 	s = unlisted("")
 	s.send(Polled{FoundSelf: true})

@@ -42,7 +42,11 @@ var origins = []struct {
 	{"firewall between two pods", "new dns=2; dns abc; cluster ab; reject a b; start c; raft ab; round ab; " +
 		"skip 3s; step ab; step ab", 5},
 	{"three pods, one lagging", "new dns=2; dns abc; cluster abc; reject c ab; write a; raft c; round c", 6},
+	{"a new pod is refused", refusedPod, 7},
+	{"a name resolves late", "cluster ab; start x; wait 1s; route c x", 5},
 }
+
+const refusedPod = "new dns=1; dns a; cluster a; dns ab; start b; set b unadmitted"
 
 // TestModel checks the invariants after every sequence of moves up to some depth, and that the nodes then form one
 // cluster once the faults are healed.
@@ -73,6 +77,8 @@ func TestModelFindsBugs(t *testing.T) {
 			func(n *node) { n.policy.BootstrapQuorum, n.machine.cfg.BootstrapQuorum = 4, 4 }},
 		{"each side of a firewall is a quorum", "new dns=1; dns ab; cluster ab; reject a b; raft ab; round ab",
 			"both accept writes", func(*node) {}},
+		{"a new pod trusts a refusal", refusedPod, "both accept writes",
+			func(n *node) { n.machine.processStarted = time.Time{} }},
 		{"a promise is forgotten", "start abc; cut a b; cut b a; step ab; step ab; step a", "two clusters",
 			func(n *node) {
 				if n.machine.state == Promised {
