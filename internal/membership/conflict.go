@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -126,7 +127,7 @@ func (ps *peers) observeConflicts(subject string, found ...Conflict) {
 // observeForeignNode records that this node exchanged a message with a node that is configured for a
 // different cluster.
 func (ps *peers) observeForeignNode(other *Header) {
-	if len(other.Seeds) > 0 && len(ps.seedNames()) > 0 { // otherwise one node has yet to resolve its seeds
+	if discovery.KnownToDiffer(other.Seeds, ps.seedNames()) {
 		ps.observeConflicts(other.Name, newConflict("foreign_cluster",
 			"ignoring %s, whose seed list %q differs from this "+
 				"node's %q: to form one cluster, pass the same seeds to WithMembers on both",
@@ -143,7 +144,7 @@ func (ps *peers) compareSettings(other *Header) {
 
 func (ps *peers) compareSeeds(other *Header) (found []Conflict) {
 	hasSeeds := ps.cfg.HasSeeds && !slices.Equal(other.Seeds, []string{other.Name}) // a seedless node lists itself
-	if hasSeeds && !slices.Equal(other.Seeds, ps.seedNames()) {
+	if hasSeeds && discovery.KnownToDiffer(other.Seeds, ps.seedNames()) {
 		found = append(found, newConflict("config_mismatch", "seed list mismatch: %s has %q, this node has %q: pass "+
 			"the same seeds to WithMembers on all nodes", other.Name, other.Seeds, ps.seedNames()))
 	}

@@ -93,6 +93,34 @@ func (s *Seeds) Names() []string {
 	return slices.Compact(names)
 }
 
+// KnownToDiffer reports whether two results of [Seeds.Names] cannot stand for the same seeds. A node has no names
+// before its first lookup, and cannot qualify a dynamic seed until that resolves.
+func KnownToDiffer(a, b []string) bool {
+	if len(a) == 0 || len(b) == 0 {
+		return false
+	}
+	return hasUnmatched(a, b) || hasUnmatched(b, a)
+}
+
+// hasUnmatched reports whether one of names is missing from others, even in a shorter or a more qualified form.
+func hasUnmatched(names, others []string) bool {
+	return slices.ContainsFunc(names, func(name string) bool {
+		return !slices.ContainsFunc(others, func(other string) bool {
+			return name == other || qualifies(name, other) || qualifies(other, name)
+		})
+	})
+}
+
+// qualifies reports whether long is the dynamic seed short, with a domain appended to its name.
+func qualifies(long, short string) bool {
+	port := ""
+	if strings.HasPrefix(short, dnsPrefix) {
+		port = short[strings.LastIndex(short, ":"):]
+	}
+	name := strings.TrimSuffix(short, port)
+	return IsDynamic(short) && strings.HasPrefix(long, name+".") && strings.HasSuffix(long, port)
+}
+
 // refresh looks up all seeds if the last lookup is older than maxAge. If a lookup is already running, it
 // waits for that one instead.
 func (s *Seeds) refresh(ctx context.Context, maxAge time.Duration) {

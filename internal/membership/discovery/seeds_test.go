@@ -337,3 +337,44 @@ func TestQualifiedNameLookupTimesOut(t *testing.T) {
 		}
 	})
 }
+
+func TestIsLocalFollowsDNS(t *testing.T) {
+	dns := &fakeDNS{hosts: map[string]string{}}
+	host := machine(nil)
+	host.Resolver = dns
+	s := discovery.NewSeeds(host, []string{"app3:6701"})
+	s.Shared(t.Context(), 0) // the only lookup of all static seeds precedes the join
+	for _, tt := range []struct {
+		record string
+		want   bool
+	}{{"", false}, {"10.0.0.2", true}, {"10.0.0.9", false}, {"127.0.0.3", true}} {
+		dns.hosts["app3"] = tt.record
+		if got := s.IsLocal(t.Context(), "app3:6701"); got != tt.want {
+			t.Errorf("with the record %q, IsLocal = %v, want %v", tt.record, got, tt.want)
+		}
+	}
+}
+
+func TestKnownToDiffer(t *testing.T) {
+	for _, tt := range []struct {
+		a, b string
+		want bool
+	}{
+		{"", "dns:shop:1", false},
+		{"a:1 b:1", "a:1 b:1", false},
+		{"a:1 b:1", "a:1", true},
+		{"a:1", "a.prod:1", true},
+		{"dns:shop:1", "dns:shop.prod:1", false},
+		{"dns:shop:1", "dns:shop.prod:2", true},
+		{"dns:shop:1", "dns:shop2:1", true},
+		{"dns:shop.test:1", "dns:shop.prod:1", true},
+		{"dns:shop2:1 dns:shop:1", "dns:shop.prod:1 dns:shop2.prod:1", false},
+		{"srv:shop", "srv:shop.prod", false},
+		{"srv:shop", "dns:shop.prod:1", true},
+	} {
+		a, b := strings.Fields(tt.a), strings.Fields(tt.b)
+		if discovery.KnownToDiffer(a, b) != tt.want || discovery.KnownToDiffer(b, a) != tt.want {
+			t.Errorf("KnownToDiffer(%q, %q) is not %v in both orders", a, b, tt.want)
+		}
+	}
+}
