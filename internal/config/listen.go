@@ -51,11 +51,8 @@ func Listen(c *Config) (node.Config, error) {
 			endpoints[0].Name)
 	}
 	cfg.Listener, cfg.Name, err = discovery.Listen(cfg.Network.Listen, endpoints)
-	if transport.IsAddrInUse(err) {
-		err = fmt.Errorf("%w; a command or a job that only invalidates entries needs no port: use WithClientMode", err)
-	}
 	if err != nil {
-		return cfg, errs.Wrap("starting imdgo", "", err)
+		return cfg, errs.Wrap("starting imdgo", "", c.explainListenError(err))
 	}
 	if err := c.checkPort(cfg.Listener.Addr()); err != nil {
 		return cfg, errors.Join(err, cfg.Listener.Close())
@@ -65,6 +62,17 @@ func Listen(c *Config) (node.Config, error) {
 		cfg.Seeds = discovery.NewSeeds(host, cfg.Members)
 	}
 	return cfg, nil
+}
+
+// explainListenError adds the likely remedy to err.
+func (c *Config) explainListenError(err error) error {
+	switch {
+	case transport.IsAddrInUse(err):
+		return fmt.Errorf("%w; a command or a job that only invalidates entries needs no port: use WithClientMode", err)
+	case c.Advertise != "" && c.Bind == "":
+		return fmt.Errorf("%w; behind NAT, set WithBindAddr to a local address in addition to WithAdvertiseAddr", err)
+	}
+	return err
 }
 
 // Client is like [Listen], for client mode. The node holds no entries, so its budget is nominal.

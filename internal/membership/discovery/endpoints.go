@@ -47,7 +47,10 @@ func Endpoints(h Host, seeds []string, bind, advertise string) ([]Endpoint, erro
 	}
 	if advertise != "" {
 		name, err := Parse(advertise)
-		return []Endpoint{{name, cmp.Or(listen, name)}}, err
+		if err == nil && listen == "" {
+			listen = h.lookup(context.Background(), []string{name})[0].listenAddr()
+		}
+		return []Endpoint{{name, listen}}, err
 	}
 	if allInterfaces {
 		return localEndpoints(h, seeds, listen, port)
@@ -90,11 +93,12 @@ func localEndpoints(h Host, seeds []string, listen, port string) ([]Endpoint, er
 	if len(endpoints) > 0 {
 		return endpoints, nil
 	}
-	advice := "set WithBindAddr to the address of this node"
+	advice := "set WithBindAddr to the address of this instance, and behind NAT, WithAdvertiseAddr to the listed one"
 	if listen != "" {
-		advice = fmt.Sprintf("to listen on %q, set WithAdvertiseAddr to the address that other nodes dial", listen)
+		advice = fmt.Sprintf("with WithBindAddr(%q), set WithAdvertiseAddr to the address that the others dial", listen)
 	}
-	return nil, errors.Join(fmt.Errorf("this node's address is not in the seed list %q: %s", seeds, advice), err)
+	return nil, errors.Join(fmt.Errorf("this instance's address is not among the members %q: %s; a command or a job "+
+		"that only invalidates entries needs no address: use WithClientMode", seeds, advice), err)
 }
 
 // fallbackEndpoints returns an endpoint for a node that DNS does not list yet. In Kubernetes, a pod starts
@@ -168,13 +172,14 @@ func (t target) ownName(ips []netip.Addr, h Host) string {
 
 func (t target) hasLoopback() bool { return slices.ContainsFunc(t.ips, netip.Addr.IsLoopback) }
 
-// listenAddr returns the address to listen on if t is this node. It selects all interfaces if the name
-// resolves to several addresses or to a loopback address. /etc/hosts often maps a machine's own name to a
-// loopback address, which other machines cannot reach.
+// listenAddr returns the address to listen on if t is this node. It selects all interfaces if the name does not
+// resolve yet, or resolves to several addresses or to a loopback address. /etc/hosts often maps a machine's own name
+// to a loopback address, which other machines cannot reach.
 func (t target) listenAddr() string {
 	_, err := netip.ParseAddr(t.name)
 	isMachineName := err != nil && !IsDynamic(t.seed) && t.name != "localhost"
-	if isMachineName && (t.hasLoopback() || hasMultiplePerFamily(t.ips)) {
+	isUnresolved := len(t.ips) == 0 && !errors.Is(t.err, errNoResolver)
+	if isMachineName && (isUnresolved || t.hasLoopback() || hasMultiplePerFamily(t.ips)) {
 		return net.JoinHostPort("", t.port())
 	}
 	return t.addr

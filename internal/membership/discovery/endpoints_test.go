@@ -106,6 +106,12 @@ func TestEndpoints(t *testing.T) {
 			want: []discovery.Endpoint{{"192.0.2.1:6701", "0.0.0.0:7000"}}},
 		"advertised address only": {seeds: []string{"other"}, advertise: "self:7000",
 			want: []discovery.Endpoint{{"self:7000", "self:7000"}}},
+		"advertised name resolves to loopback": {seeds: []string{"other", "looped"}, advertise: "looped",
+			want: []discovery.Endpoint{{"looped:6701", ":6701"}}},
+		"advertised name is not published yet": {seeds: []string{"other", "later"}, advertise: "later",
+			want: []discovery.Endpoint{{"later:6701", ":6701"}}},
+		"localhost is advertised": {advertise: "localhost",
+			want: []discovery.Endpoint{{"localhost:6701", "localhost:6701"}}},
 	} {
 		list, err := discovery.ParseList(c.seeds)
 		if err != nil {
