@@ -124,7 +124,8 @@ func WithDefaultTTL(d time.Duration) Option {
 
 // WithTimeout sets the timeout of calls that take no context, or whose context has no deadline. It
 // must be positive. The default is 10 s. While the quorum is lost, writes and reads that need
-// a leader do not wait for it, but return [ErrNoLeader] immediately.
+// a leader do not wait for it, but return [ErrNoLeader] immediately. So they do once an instance has found no cluster
+// for d, but at least 10 s.
 //
 // It also limits how long a load of [Map.GetOrLoad] runs without a caller, and how long [Cache.Close]
 // waits for pending invalidations.
@@ -144,7 +145,7 @@ const maxMaxValueSize = 16 << 20
 
 // WithMaxValueSize limits the size of an encoded value that this instance writes, in bytes. The default is
 // 1 MiB, and the maximum is 16 MiB. The smallest memory budget in the cluster may impose a lower limit; see
-// [Map.SetMany].
+// [Map.SetMany]. [Map.GetOrLoad] returns a larger value, but does not cache it, not even locally.
 func WithMaxValueSize(bytes int) Option {
 	return option(func(s *config.Config) error {
 		if bytes <= 0 || bytes > maxMaxValueSize {

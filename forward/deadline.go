@@ -44,11 +44,12 @@ func (d deadline) wrap(err error) error {
 
 // withCause adds cause, the reason why a caller stopped waiting, to err. The cause may be nil.
 func withCause(err, cause error) error {
+	failFast, hasFailedFast := cause.(failFastError)
 	switch {
-	case cause != errFailFast:
+	case !hasFailedFast:
 		return errs.WithCause(err, cause)
 	case errors.Is(err, errs.ErrUnknownOutcome): // ErrNoLeader would imply that the write was not sent
-		return fmt.Errorf("%w: %w", err, errs.ErrQuorumLost)
+		return fmt.Errorf("%w: %w", err, failFast.reason)
 	}
 	return cause
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // To fail fast, as in gRPC, means to return an error instead of waiting for a leader that cannot be
-// elected. Calls fail fast while Config.QuorumLost reports true. [Queue.Do] and [Queue.Barrier] check that
+// elected. Calls fail fast while Config.NoQuorum returns an error. [Queue.Do] and [Queue.Barrier] check that
 // themselves. Other code that waits for a leader must use [Queue.FailFast] or [Queue.UntilQuorumLost].
 
 type waitForLeaderKey struct{}
@@ -22,16 +22,23 @@ func WaitForLeader(ctx context.Context) context.Context {
 
 func waitsForLeader(ctx context.Context) bool { return ctx.Value(waitForLeaderKey{}) != nil }
 
-// errFailFast is the error of a call that failed fast, and was not sent.
-var errFailFast = fmt.Errorf("%w: %w", errs.ErrNoLeader, errs.ErrQuorumLost)
+// A failFastError is the error of a call that failed fast, and was not sent.
+type failFastError struct{ reason error } // from Config.NoQuorum
+
+func (e failFastError) Error() string   { return fmt.Sprintf("%v: %v", errs.ErrNoLeader, e.reason) }
+func (e failFastError) Unwrap() []error { return []error{errs.ErrNoLeader, e.reason} }
 
 // FailFast returns an error that wraps [errs.ErrNoLeader] if a call with this context must not wait
 // for a leader. Otherwise it returns nil.
 func (q *Queue) FailFast(ctx context.Context) error {
-	if q.cfg.QuorumLost != nil && q.cfg.QuorumLost() && !waitsForLeader(ctx) {
-		return errFailFast
+	if q.cfg.NoQuorum == nil {
+		return nil
 	}
-	return nil
+	reason := q.cfg.NoQuorum()
+	if reason == nil || waitsForLeader(ctx) {
+		return nil
+	}
+	return failFastError{reason}
 }
 
 // UntilQuorumLost returns a copy of ctx that is canceled as soon as its call must fail fast.
@@ -55,24 +62,27 @@ func (q *Queue) UntilQuorumLost(ctx context.Context) (context.Context, context.C
 	}
 }
 
-// Interrupt makes the waiting calls fail fast. It must be called after QuorumLost has become true.
-func (q *Queue) Interrupt() {
+// Interrupt makes the waiting calls fail fast. It must be called once NoQuorum returns reason.
+func (q *Queue) Interrupt(reason error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, b := range q.batches {
 		b.wake()
 	}
 	for _, cancel := range q.failFastCancels {
-		cancel(errFailFast)
+		cancel(failFastError{reason})
 	}
 }
 
-// contextErr is like ctx.Err, but returns errFailFast if [Queue.UntilQuorumLost] canceled ctx. Returning
+// contextErr is like ctx.Err, but returns a failFastError if [Queue.UntilQuorumLost] canceled ctx. Returning
 // context.Canceled would wrongly suggest that the caller canceled it.
 func contextErr(ctx context.Context) error {
 	err := ctx.Err()
-	if err != nil && context.Cause(ctx) == errFailFast {
-		return errFailFast
+	if err == nil {
+		return nil
+	}
+	if cause, ok := context.Cause(ctx).(failFastError); ok {
+		return cause
 	}
 	return err
 }

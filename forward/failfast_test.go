@@ -15,9 +15,16 @@ import (
 // newFailFastTest returns a queue, and the flag that marks its quorum as lost.
 func newFailFastTest(t *testing.T) (*queueTest, *atomic.Bool) {
 	b, lost := newQueueTest(t), new(atomic.Bool)
-	b.cfg.QuorumLost = lost.Load
+	b.cfg.NoQuorum = func() error { return quorumLostIf(lost.Load()) }
 	b.leaderKnown.Store(true) // in a partition, a leader can be known although the quorum is lost
 	return b, lost
+}
+
+func quorumLostIf(isLost bool) error {
+	if isLost {
+		return errs.ErrQuorumLost
+	}
+	return nil
 }
 
 // checkFailedFast checks that a call has failed at the given time, with one of the public errors.
@@ -60,7 +67,7 @@ func TestWaitingCallsReturnWhenTheQuorumIsLost(t *testing.T) {
 		})
 		time.Sleep(time.Until(at))
 		lost.Store(true)
-		b.Interrupt()
+		b.Interrupt(errs.ErrQuorumLost)
 		b.calls.Wait()
 		b.expectNoBatch()
 	})
@@ -78,7 +85,7 @@ func TestOnlyExemptCallsWaitWhileTheQuorumIsLost(t *testing.T) {
 			b.checkError(err)
 		})
 		synctest.Wait()
-		b.Interrupt()
+		b.Interrupt(errs.ErrQuorumLost)
 		time.Sleep(time.Second)
 
 		lost.Store(false)
@@ -92,7 +99,7 @@ func TestOnlyExemptCallsWaitWhileTheQuorumIsLost(t *testing.T) {
 func TestCallThatMissesTheInterruptFailsFast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, lost := newFailFastTest(t)
-		b.cfg.QuorumLost = func() bool { return lost.Swap(true) }
+		b.cfg.NoQuorum = func() error { return quorumLostIf(lost.Swap(true)) }
 		start := time.Now()
 		_, err := b.Do(t.Context(), 10, set)
 		b.checkFailedFast(err, start, errs.ErrNoLeader)

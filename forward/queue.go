@@ -44,9 +44,9 @@ type Config struct {
 	// OnRemoteApply is called with the log index at which another node applied one of the queue's batches. It
 	// may be nil if this node applies all of them itself.
 	OnRemoteApply func(index uint64)
-	// QuorumLost, if not nil, reports whether the cluster has lost its quorum, in which case calls fail
-	// instead of waiting for a leader. It must not block or use the queue.
-	QuorumLost func() bool
+	// NoQuorum, if not nil, returns the reason why calls should fail instead of waiting for a leader, or nil if they
+	// should wait. It must not block or use the queue.
+	NoQuorum func() error
 	// Metrics, if not nil, records the latency of operations.
 	Metrics *metrics.Node
 	// Fail is called to stop the node after a panic.

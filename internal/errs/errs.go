@@ -45,6 +45,9 @@ var ErrSkipped = errors.New("skipped, because values are loaded faster than they
 // ErrUnknownOutcome if the call was sent.
 var ErrQuorumLost = errors.New("the cluster has lost its quorum")
 
+// ErrNoCluster takes the place of ErrQuorumLost on a node that has searched for a cluster in vain.
+var ErrNoCluster = errors.New("this instance has found no cluster")
+
 // ErrGoexit is returned if an application callback calls runtime.Goexit.
 var ErrGoexit = Invalidf("callback called runtime.Goexit, for example through t.FailNow")
 

@@ -88,7 +88,7 @@ func (n *Node) Close() error {
 // seconds. They do not wait if the quorum is lost already, and the context is canceled once too many voters have
 // exited.
 func (n *Node) WhileQuorumPossible(ctx context.Context, write func(context.Context) error) error {
-	if n.quorumLost() {
+	if n.noQuorum() != nil {
 		return write(ctx)
 	}
 	watchdog := panics.Group{Fail: n.fail}

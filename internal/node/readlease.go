@@ -47,6 +47,9 @@ func (r *Reads) KeepCurrent(d time.Duration) {
 // IsCurrent reports whether this replica holds every write that was acknowledged more than d ago. It
 // does not block.
 func (r *Reads) IsCurrent(d time.Duration) bool {
+	if r.isOnlyWriter {
+		return true
+	}
 	f := r.freshness.latest.Load()
 	if f == nil || f.resets != r.Resets() {
 		return false

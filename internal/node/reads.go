@@ -26,6 +26,7 @@ type Reads struct {
 	metrics      *metrics.Node
 	stopped      <-chan struct{} // closed when the node shuts down
 	usesBarriers bool            // a barrier may replace a read index; see maxReadIndexReaders
+	isOnlyWriter bool            // the node has no port, so its replica cannot lag
 
 	freshness freshness
 	lease     readLease

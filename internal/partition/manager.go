@@ -185,9 +185,9 @@ func (p *Partitions) Restart(unknownErr error) {
 // Interrupt makes waiting calls check whether the quorum is lost, in which case they fail; see
 // [forward.Queue.Interrupt]. Without a metadata leader, no partition acknowledges a write or serves a
 // linearizable read.
-func (p *Partitions) Interrupt() {
+func (p *Partitions) Interrupt(reason error) {
 	for _, q := range p.All() {
-		q.Writes.Interrupt()
+		q.Writes.Interrupt(reason)
 		q.cancelRequests()
 	}
 }

@@ -21,14 +21,13 @@ type MetadataConfig struct {
 	Dir *datadir.Dir
 	// Source is the local time source.
 	Source clock.Source
-	// QuorumLost reports whether the cluster has lost its quorum, so that the writes of all groups should fail
-	// instead of waiting for a leader.
-	QuorumLost func() bool
+	// NoQuorum is [forward.Config.NoQuorum] for the writes of all groups.
+	NoQuorum func() error
 }
 
 // NewMetadata returns the metadata group of a process, without a replica.
 func NewMetadata(cfg MetadataConfig) *Group {
-	g := &Group{Origin: uint64(transport.NewIncarnation()), dir: cfg.Dir, quorumLost: cfg.QuorumLost}
+	g := &Group{Origin: uint64(transport.NewIncarnation()), dir: cfg.Dir, noQuorum: cfg.NoQuorum}
 	g.metadata = g
 	g.init(cfg.Config, &metadataRole{group: g})
 	g.Clock = clock.New(cfg.Source, clock.Hooks{
@@ -40,7 +39,7 @@ func NewMetadata(cfg MetadataConfig) *Group {
 		Clock:        g.Clock,
 		Timeout:      cfg.Timeout,
 		MaxEntrySize: g.role.maxEntrySize,
-		QuorumLost:   cfg.QuorumLost,
+		NoQuorum:     cfg.NoQuorum,
 		Metrics:      g.cfg.Metrics,
 		Fail:         cfg.Panicked,
 	})

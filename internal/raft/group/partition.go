@@ -73,7 +73,7 @@ func NewPartition(metadata *Group, cfg PartitionConfig) (*Group, *Epochs) {
 		Timeout:       cfg.Timeout,
 		MaxEntrySize:  g.role.maxEntrySize,
 		OnRemoteApply: g.MarkSeen,
-		QuorumLost:    metadata.quorumLost,
+		NoQuorum:      metadata.noQuorum,
 		Metrics:       g.cfg.Metrics,
 		Fail:          cfg.Panicked,
 	})
