@@ -143,6 +143,18 @@ func TestOnlyANewValueLooksNew(t *testing.T) {
 	}
 }
 
+func TestTTLOfALoadedValueCountsFromItsLoad(t *testing.T) {
+	const now, ttl = 20 * second, 10 * second
+	for at, want := range map[int64]int64{0: now + ttl, 15 * second: 25 * second, second: 11 * second, hour: now + ttl} {
+		r := newReplica(t)
+		r.do(now, declareTTL(ttl), loadedAt("k", 0, at))
+		_, v := r.Table(sessions.Name).Lookup(sessions.Type, "k")
+		if v.Expiry() != want {
+			t.Errorf("a value that was loaded at %d expires at %d, want %d", at, v.Expiry(), want)
+		}
+	}
+}
+
 // However gaps are merged, an entry that may lack an invalidation is in doubt within the bound.
 func TestLostInvalidationIsDoubtedWithinTheBound(t *testing.T) {
 	for seed := range uint64(20) {

@@ -65,7 +65,10 @@ func (s *mapState) findLive(key []byte) (*store.Entry, *store.Value) {
 // expiryFor returns the expiry time of an entry written now, or 0 if it never expires. The operation's
 // explicit TTL takes precedence over the map's declared TTL, which takes precedence over the default TTL of
 // the caller's cache.
-func (s *mapState) expiryFor(ttl command.TTL) int64 {
+func (s *mapState) expiryFor(ttl command.TTL) int64 { return s.expiryFrom(s.state.clock, ttl) }
+
+// expiryFrom is like expiryFor, for a TTL that has been running since start.
+func (s *mapState) expiryFrom(start int64, ttl command.TTL) int64 {
 	d := ttl.Nanoseconds
 	if !ttl.Explicit && s.ttl.declared {
 		d = s.ttl.nanoseconds
@@ -75,8 +78,8 @@ func (s *mapState) expiryFor(ttl command.TTL) int64 {
 	if d == 0 {
 		return 0
 	}
-	if clock := s.state.clock; d <= math.MaxInt64-clock {
-		return clock + d
+	if d <= math.MaxInt64-start {
+		return start + d
 	}
 	return math.MaxInt64
 }

@@ -199,7 +199,7 @@ func (x *executor) setMany(s *mapState, op *command.Op) command.Result {
 	born := min(cmp.Or(op.LoadedAt, x.state.clock), x.state.clock)
 	h := store.Header{Version: result.Version, Format: op.Format, Birth: store.BirthAt(born)}
 	put := func(e *store.Entry, key, value []byte, ttl command.PairTTL, tags command.Tags) {
-		h.Expiry = s.expiryFor(ttl.Or(op.TTL))
+		h.Expiry = s.expiryFrom(born, ttl.Or(op.TTL))
 		s.put(e, key, value, tags, h)
 	}
 	if len(overwritten) > 0 {
