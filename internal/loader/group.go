@@ -70,6 +70,8 @@ type flight struct {
 	stamp       *local.Stamp // nil until its load starts, and then constant
 	isForgotten bool         // this node has written or invalidated the key since the flight was created
 	isSlow      bool         // it has waited for another node for longer than this node's patience
+	retries     int          // the loads of its key that have started while it was loading
+	nextRetry   time.Time    // until then, even late callers wait for it; see countRetry
 	hasEnded    bool
 }
 

@@ -2,6 +2,7 @@ package loader
 
 import (
 	"slices"
+	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
@@ -9,6 +10,10 @@ import (
 )
 
 // This file decides which flight a caller waits for, and which result it receives.
+
+// immediateRetries is how many loads may start beside a running one before further ones back off. Each may only have
+// had a dead connection.
+const immediateRetries = 3
 
 // poll returns the waiters of r that have an answer, and those that must look their keys up again. If there are
 // neither, it starts one fetch for those that have no flight to rely on.
@@ -42,8 +47,8 @@ func (g *Group) poll(r *request, waiters []*waiter) (answered, looking []*waiter
 }
 
 // reliesOn reports whether fl spares w a flight of its own. Until half of its time has passed, a caller waits for any
-// flight that may yield a value. Afterwards it waits only for a load whose result it will receive. The caller holds
-// Group.mu.
+// flight that may yield a value. Afterwards it waits only for a load whose result it will receive, or whose retries
+// are backing off. The caller holds Group.mu.
 func (w *waiter) reliesOn(fl *flight) bool {
 	r := w.request
 	f := fl.fetch
@@ -55,7 +60,18 @@ func (w *waiter) reliesOn(fl *flight) bool {
 		return !r.isLate || startsInTime
 	}
 	willAnswer := r.precedes(fl) && !f.isFinished // otherwise it has passed on its result before w joined
-	return willAnswer || (!r.isLate && !fl.isFutile.Load())
+	mayRetry := r.isLate && !time.Now().Before(fl.nextRetry)
+	return willAnswer || (!mayRetry && !fl.isFutile.Load())
+}
+
+// countRetry records that another load of the key has started while fl is loading. Beyond immediateRetries, the next
+// one waits until fl has run twice as long. A source that is slower than its callers' deadlines would otherwise get
+// several queries per deadline, which slows it down further. The caller holds Group.mu.
+func (fl *flight) countRetry(now time.Time) {
+	fl.retries++
+	if fl.retries >= immediateRetries {
+		fl.nextRetry = now.Add(now.Sub(fl.fetch.start))
+	}
 }
 
 // hasUseFor reports whether w could wait for fl, if it had the time. The caller holds Group.mu.
