@@ -3,6 +3,7 @@ package kv
 import (
 	"cmp"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,8 +18,8 @@ import (
 type Counters struct {
 	Name         string
 	Hits, Misses counter
-	Writes       [17]atomic.Uint64         // applied writes, indexed by command.Kind
-	Durations    atomic.Pointer[durations] // the age-related options of the last handle that set any; nil if none did
+	Writes       [math.MaxUint8 + 1]atomic.Uint64 // applied writes, with a slot for every possible command.Kind
+	Durations    atomic.Pointer[durations]        // the age-related options of the last handle that set any; nil if none did
 	Loads
 
 	Mismatches   counter                  // foreign values that reads and updates have found
