@@ -26,8 +26,9 @@ const DefaultPort = discovery.DefaultPort
 //
 //	imdgo.WithMembers("app1", "app2", "app3:7000")
 //
-// Each instance finds its own address in the list. Behind NAT, also pass that address to [WithAdvertiseAddr].
-// To change the list of a running cluster, change one address per deployment; see docs/configuration.md.
+// Each instance finds its own address in the list. Behind NAT, pass that address to [WithAdvertiseAddr], and a local
+// one to [WithBindAddr]. To change the list of a running cluster, change one address per deployment; see
+// docs/configuration.md.
 //
 // If the addresses are dynamic, as in Kubernetes, use DNS discovery, which requires [WithBootstrapQuorum].
 // "dns:host:port" stands for every IP address of host, as with a headless service. "srv:name" stands for
@@ -53,7 +54,7 @@ func WithMembers(addrs ...string) Option {
 // needs a quorum. Each call dials, so pass many keys at once. They try until ctx is done, or for [WithTimeout].
 // Nothing retries them later: after an error, or if the client dies between its commit and the call, the old value may
 // stay until its TTL. A wrong secret returns [ErrRejected], and a wrong key type [ErrMapMismatch]. An unknown map is no
-// error. [Cache.WaitReady] checks that a member accepts the client.
+// error. [Cache.WaitReady] checks that a member accepts the client, and that the cluster has its quorum.
 //
 // GetOrLoad calls its function, and caches nothing. Other calls that can fail return [errors.ErrUnsupported].
 // [Map.Get] always misses, so never consult a deny list, such as a map of revoked tokens, in a client.
@@ -80,6 +81,9 @@ func WithBindAddr(addr string) Option {
 
 // WithAdvertiseAddr sets the host:port that other instances dial. The default is this instance's address in
 // [WithMembers], or else its bind address. If the instance is listed in WithMembers, addr must match its entry.
+//
+// Without [WithBindAddr], the instance listens on addr, or on all interfaces if that is a host name that maps to
+// loopback or does not resolve yet. Behind NAT, addr is not local, so set both options.
 func WithAdvertiseAddr(addr string) Option {
 	addr = strings.Clone(strings.TrimSpace(addr))
 	return option(func(s *config.Config) error {

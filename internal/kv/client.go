@@ -83,6 +83,9 @@ func (s *Store) relayRemoval(r relay.Request) error {
 	cluster := s.node.Cluster()
 	ctx, cancel := context.WithTimeout(s.closing, relay.CommitTimeout)
 	defer cancel()
+	if r.IsEmpty() {
+		return s.checkQuorum(ctx)
+	}
 	if err := (remover{s.node, &s.Counters}).removeEverywhere(ctx, r); err != nil {
 		return err
 	}
@@ -92,6 +95,15 @@ func (s *Store) relayRemoval(r relay.Request) error {
 		return errWaitInterrupted
 	}
 	return s.Err()
+}
+
+// checkQuorum answers a client's ping. The absence of an outage would prove too little: a node notices one only after a
+// second, even after its start.
+func (s *Store) checkQuorum(ctx context.Context) error {
+	if err := s.node.Reads.Barrier(ctx); err != nil {
+		return fmt.Errorf("%w: could not reach a quorum: %v", errs.ErrNoLeader, err)
+	}
+	return nil
 }
 
 // removeEverywhere applies a request in all groups that it concerns. It always starts with the metadata group, which

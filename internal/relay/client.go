@@ -50,7 +50,7 @@ func NewClient(seeds *discovery.Seeds, dial func(context.Context, string) (net.C
 	return &Client{seeds: seeds, dial: dial, fail: fail, calls: make(chan struct{}, maxCalls)}
 }
 
-// Ping returns nil once a member has accepted the client.
+// Ping returns nil once a member has accepted the client, and could commit a removal.
 func (c *Client) Ping(ctx context.Context) error {
 	call := call{Client: c}
 	return call.send(ctx, Request{})
@@ -60,7 +60,7 @@ func (c *Client) Ping(ctx context.Context) error {
 // ErrUnknownOutcome if r may have been applied, even in part.
 func (c *Client) Remove(ctx context.Context, r Request) error {
 	call := call{Client: c}
-	for !r.isEmpty() {
+	for !r.IsEmpty() {
 		first, rest := r.split()
 		err := call.send(ctx, first)
 		if err != nil && call.mayBeApplied {

@@ -43,7 +43,8 @@ type Key struct {
 	Route   uint64 `msgpack:"route"` // the hash that selects the key's partition
 }
 
-func (r Request) isEmpty() bool { return len(r.Keys) == 0 && !r.All && len(r.Tags) == 0 }
+// IsEmpty reports whether r removes nothing.
+func (r Request) IsEmpty() bool { return len(r.Keys) == 0 && !r.All && len(r.Tags) == 0 }
 
 // check returns an error unless r makes a valid operation. The leader would reject a malformed one together with the
 // member's own writes in the same batch.

@@ -90,7 +90,7 @@ func TestStalledClientTimesOut(t *testing.T) {
 		for _, sent := range []string{"\x00\x00", "\x00\x00\x00\x01\x80"} { // half a header, and a whole request
 			client, member := net.Pipe()
 			go client.Write([]byte(sent))
-			if err := Serve(member, nil); !errors.Is(err, os.ErrDeadlineExceeded) {
+			if err := Serve(member, accept); !errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Errorf("after %q: got %v, want a timeout", sent, err)
 			}
 		}
@@ -102,7 +102,7 @@ func TestClientDoesNotDependOnTheClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dial := func(context.Context, string) (net.Conn, error) {
 			client, member := net.Pipe()
-			go Serve(member, nil)
+			go Serve(member, accept)
 			return client, nil
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -122,7 +122,7 @@ func TestClientReachesTheLastAddressInTime(t *testing.T) {
 				return nil, ctx.Err()
 			}
 			client, member := net.Pipe()
-			go Serve(member, nil)
+			go Serve(member, accept)
 			return client, nil
 		}
 		seeds := discovery.NewSeeds(discovery.Host{}, strings.Fields("a:1 b:1 c:1 d:1 e:1 f:1 g:1"))
@@ -140,7 +140,7 @@ func TestSplitRequestsAreValidAndComplete(t *testing.T) {
 		for i := range count {
 			sent = append(sent, Key{strings.Repeat("\xff", size), ^uint64(i)})
 		}
-		for r := (Request{Type: 16, Keys: sent}); !r.isEmpty(); {
+		for r := (Request{Type: 16, Keys: sent}); !r.IsEmpty(); {
 			first, rest := r.split()
 			err := roundTrip(t, first, func(got Request) error {
 				received = append(received, got.Keys...)
@@ -156,3 +156,5 @@ func TestSplitRequestsAreValidAndComplete(t *testing.T) {
 		}
 	}
 }
+
+func accept(Request) error { return nil }

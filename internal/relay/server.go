@@ -16,7 +16,8 @@ const (
 )
 
 // Serve reads a request from a client's connection, and responds with the result of remove, which receives only valid
-// requests. It returns an error if it could not respond. The caller must close the connection.
+// requests, including the empty ones of [Client.Ping]. It returns an error if it could not respond. The caller must
+// close the connection.
 func Serve(conn net.Conn, remove func(Request) error) error {
 	_ = conn.SetDeadline(time.Now().Add(transferTimeout)) // if this fails, so does the read
 	r, err := readMessage[Request](conn)
@@ -24,7 +25,7 @@ func Serve(conn net.Conn, remove func(Request) error) error {
 		return fmt.Errorf("reading a request: %w", err)
 	}
 	result := r.check()
-	if result == nil && !r.isEmpty() {
+	if result == nil {
 		result = remove(r)
 	}
 	_ = conn.SetDeadline(time.Now().Add(transferTimeout))

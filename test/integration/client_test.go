@@ -219,7 +219,7 @@ func TestClientDuringFaults(t *testing.T) {
 				t.Errorf("%s gave up after %v, want 1s", name, took)
 			}
 		}
-		ok(t, client.WaitReady(ctx))
+		wantErr(t, client.WaitReady(ctx), imdgo.ErrTimeout, imdgo.ErrNoLeader)
 		if n := pendingCount(s.Node("n1")); n != 0 {
 			t.Errorf("the member has queued %d invalidations", n)
 		}
@@ -493,5 +493,25 @@ func TestClientsLeaveNothingBehind(t *testing.T) {
 			t.Errorf("%d goroutines, want at most %d", goroutines, goroutinesBefore)
 		}
 		wantResults(t, state, stateBefore, result(countLoads()), "10")
+	})
+}
+
+// The recipe for commands calls WaitReady before it changes the database.
+func TestClientIsNotReadyWithoutAQuorum(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		client := newClient(t, c)
+		c.Kill("n2")
+		ok(t, client.WaitReady(ctx))
+		c.Kill("n3")
+		wantErr(t, client.WaitReady(ctx), imdgo.ErrNoLeader)
+
+		c.Restart("n1") // it has yet to notice that it has no leader
+		if client.WaitReady(ctxWithin(500*time.Millisecond)) == nil {
+			t.Error("the client is ready, although its only member has no cluster")
+		}
+		c.Start("n2")
+		ok(t, client.WaitReady(ctx))
 	})
 }
