@@ -25,12 +25,13 @@
 // seeds, and DNS is sometimes wrong. Once all faults are repaired, each service must converge to one
 // cluster without an operator. For a violation, the command prints the timeline, and then a timeline that
 // is reduced to the necessary events. From seed 113, every tenth history has an autoscaled service, and
-// from seed 117, a Deployment of one to three pods.
+// from seed 117, a Deployment of one to three pods. From seed 50,000, new pods can be refused at first, and
+// names can resolve late.
 //
 // # Extending the harness
 //   - A new guarantee: add a workload and its checker; see package workload.
 //   - A new way to break a cluster: add an element to the list in package faults.
-//   - A new event in histories: add an element to kinds, isolatedKinds or smallKinds in package histories.
+//   - A new event in histories: add an element to one of the lists of kinds in package histories.
 //   - A window that is too short for random faults to hit: call failpoint.At in imdgo, and list the point in
 //     package faults.
 //   - A planted bug: add a patch to bugs/bugs.txt. Each checker needs at least one bug that it finds.

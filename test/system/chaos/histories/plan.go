@@ -79,6 +79,11 @@ func (p *planner) plan() {
 		p.pause(settled)
 		p.addFault(p.services[0], smallKinds) // while the service is healthy
 	}
+	if p.seed >= firstStartup && p.IntN(2) == 0 {
+		p.kinds = append(p.kinds, startupKinds...)
+		p.pause(oneOf(p, fast, settled, settled))
+		p.addFault(p.services[0], startupKinds)
+	}
 	p.pause(oneOf(p, slow, oneOf(p, p.pauseKinds...)))
 	// Limit the total duration: long pauses find few bugs, but take most of the CPU time.
 	limit := p.length + oneOf(p, limits...)

@@ -57,6 +57,7 @@ type world struct {
 	brokenLinks []brokenLink
 	staleDNS    []span
 	firewalled  []*node // see [node.rejectConnections]
+	unadmitted  []*node // see [planner.refuseNewPods]
 }
 
 // replacesPods reports whether the history deletes pods, and creates others.
@@ -125,7 +126,9 @@ type node struct {
 	plannedAddr  netip.Addr
 	plannedSeeds []*node // the seeds of its last planned start
 
-	addr netip.Addr // owned by the goroutine that runs the events
+	// The goroutine that runs the events owns these fields.
+	addr          netip.Addr
+	isUnpublished bool // DNS lacks its name, and a new process does not know that name either
 
 	currentSeeds []*node      // the seeds of the current process
 	number       int          // sequence number of the current process, starting at 1
@@ -198,7 +201,7 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 		imdgo.WithClock(n.clock.Node(n.name)), imdgo.WithMemoryBytes(4 << 20),
 		imdgo.WithDeadMemberTimeout(n.deadTimeout), imdgo.WithZone(n.zone), imdgo.WithMaxVoters(n.maxVoters),
 		imdgo.WithLogger(slog.New(logObserver{n.log, n}).With("node", n.name)), imdgo.WithBindAddr(nodeAddress(addr))}
-	if n.host != "" && n.discovery != byDNS {
+	if n.host != "" && n.discovery != byDNS && !n.isUnpublished {
 		opts = append(opts, imdgo.WithAdvertiseAddr(n.host+"."+n.service.name))
 	}
 	if n.hasStaticIPs() {
@@ -346,7 +349,7 @@ func (w *world) nodes() (all []*node) {
 func (w *world) publishDNS() {
 	records := map[string][]netip.Addr{}
 	for _, n := range w.nodes() {
-		if n.host != "" && n.addr.IsValid() {
+		if n.host != "" && n.addr.IsValid() && !n.isUnpublished {
 			service := resolver{dnsServer: w.dns, namespace: n.namespace}.qualify(n.service.name)
 			records[service] = append(records[service], n.addr)
 			records[n.host+"."+service] = []netip.Addr{n.addr}

@@ -81,7 +81,9 @@ func (s *service) checkBootstrap(f *formation, ids []string) {
 		s.fail("no bootstrap quorum in %s: %d of %d seeds bootstrapped, although the rest could be a majority "+
 			"of the %d voters of another cluster", s.title(), len(ids), len(s.seeds), s.targetVoters())
 	}
-	tookPart := func(seed *node) bool { return slices.ContainsFunc(ids, seed.isNamedIn) }
+	tookPart := func(seed *node) bool { // under its name, or its IP address; see [planner.publishNameLate]
+		return slices.ContainsFunc(ids, seed.isNamedIn) || slices.Contains(f.participants, seed)
+	}
 	for _, n := range f.participants {
 		rest := slices.DeleteFunc(slices.Clone(n.currentSeeds), tookPart)
 		if 2*len(rest) > len(n.currentSeeds) {
