@@ -136,7 +136,9 @@ func TestInstallCommandsOfTheReadme(t *testing.T) {
 	if err := os.Symlink(checkout, filepath.Join(dir, "imdgo")); err != nil {
 		t.Fatal(err)
 	}
-	script := "mkdir service && cd service && go mod init service\n" + string(commands[1]) + "go list -deps " + module
+	script := "mkdir service && cd service && go mod init service\n" +
+		`echo 'package service; import _ "` + module + `"' >service.go` + "\n" +
+		string(commands[1]) + "go list -deps ."
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
 	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOFLAGS=", "GOWORK=off")
 	if out, err := cmd.CombinedOutput(); err != nil {
