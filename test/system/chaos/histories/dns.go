@@ -92,6 +92,13 @@ func (v resolver) answer(host string) []netip.Addr {
 	return ips
 }
 
+// mayReturn reports whether a response for host can currently include addr.
+func (v resolver) mayReturn(host string, addr netip.Addr) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Contains(v.served[v.qualify(host)], addr)
+}
+
 // alwaysReturns reports whether each response for host currently includes addr.
 func (v resolver) alwaysReturns(host string, addr netip.Addr) bool {
 	v.mu.Lock()

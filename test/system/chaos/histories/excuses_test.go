@@ -113,6 +113,18 @@ func TestNodeHasNoSeedOnlyOnceAllHaveStopped(t *testing.T) {
 	}
 }
 
+func TestPodHasNoSeedOnlyIfDNSReturnsNoRunningPod(t *testing.T) {
+	for listed, want := range map[netip.Addr]bool{ip(1): false, ip(9): true} {
+		r := autoscaledRecord()
+		name := resolver{namespace: r.namespace}.qualify(r.name)
+		r.dns.set(map[string][]netip.Addr{name: {listed, ip(10)}})
+		r.recordLinks()
+		if got := r.hadNoSeed("e", time.Since(r.start)); got != want {
+			t.Errorf("with %v in DNS, hadNoSeed(e) = %v, want %v", listed, got, want)
+		}
+	}
+}
+
 func TestSplitBrainExcuses(t *testing.T) {
 	during := span{90 * sec, 110 * sec}
 	for _, tt := range []struct {

@@ -27,7 +27,7 @@ const (
 	unresolved                       // DNS has a stale record of a seed, or may omit it from a truncated response
 	unlisted                         // the other node is a seed, but not in this node's seed list
 	rejected                         // the link is also cut, but by a firewall, so the other node seems to have exited
-	noSeed                           // none of the node's seeds is running, so the link has no other node
+	noSeed                           // the node's seeds lead to no running node, so the link has no other node
 )
 
 // link is a pair of nodes, and the fault between them.
@@ -63,7 +63,7 @@ func (w *world) recordLinks() {
 	current := map[link]bool{}
 	for _, s := range w.services {
 		for from := range s.running {
-			if !slices.ContainsFunc(slices.Collect(maps.Keys(s.running)), from.lists) {
+			if !slices.ContainsFunc(slices.Collect(maps.Keys(s.running)), from.mayDial) {
 				current[link{from: from, fault: noSeed}] = true
 			}
 			for to := range s.running {
@@ -115,6 +115,13 @@ func (n *node) faultToSeed(other *node) linkFault {
 // lists reports whether the seeds of n's current process cover another node. The caller holds mu.
 func (n *node) lists(other *node) bool {
 	return !other.extra && (n.discovery != byName || slices.Contains(n.currentSeeds, other))
+}
+
+// mayDial reports whether the seeds of n can lead to a running node. With DNS discovery, the seeds are what DNS
+// returns, which after a rollout may be only deleted pods. The caller holds mu.
+func (n *node) mayDial(other *node) bool {
+	names := resolver{dnsServer: n.dns, namespace: n.namespace}
+	return n.lists(other) && (n.discovery == byName || names.mayReturn(n.service.name, n.running[other].addr))
 }
 
 // wasBroken reports whether a link with one of the faults matched at some point of t. The caller holds mu.
