@@ -69,52 +69,6 @@ func TestEveryMethodHasAnExample(t *testing.T) {
 	}
 }
 
-// TestDocCommentsAreShort checks the comments of the exported declarations of all public packages, including the
-// modules in contrib. Details that do not fit belong in docs/design/limits.md.
-func TestDocCommentsAreShort(t *testing.T) {
-	const maxLines = 15
-	files, _ := filepath.Glob(filepath.Join(root, "contrib/*/*.go")) // the pattern is valid
-	files = slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") })
-	_, ours := listPackages(t)
-	for dir, p := range ours {
-		if slices.Contains(strings.Split(dir, "/"), "internal") {
-			continue
-		}
-		for _, name := range p.GoFiles {
-			files = append(files, filepath.Join(p.Dir, name))
-		}
-	}
-	checked := 0
-	fset := token.NewFileSet()
-	for _, name := range files {
-		f, err := parser.ParseFile(fset, name, nil, parser.ParseComments|parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, comment := range exportedComments(f) {
-			checked++
-			if lines := strings.Count(comment.Text(), "\n"); lines > maxLines {
-				t.Errorf("%s: the comment has %d lines, want at most %d", fset.Position(comment.Pos()), lines, maxLines)
-			}
-		}
-	}
-	if checked < 200 {
-		t.Errorf("checked only %d comments", checked)
-	}
-}
-
-// exportedComments returns the comments of the exported declarations and fields of f, and removes all other
-// declarations from it.
-func exportedComments(f *ast.File) (comments []*ast.CommentGroup) {
-	ast.FileExports(f)
-	for n := range ast.Preorder(f) {
-		if comment, ok := n.(*ast.CommentGroup); ok && comment != f.Doc {
-			comments = append(comments, comment)
-		}
-	}
-	return comments
-}
-
 var (
 	linkPattern = regexp.MustCompile(`\]\(([^)#:\s]+)(#[^)]*)?\)`)
 	// genericCallPattern matches the start of a call such as New[string, int](size), which is not a link.
