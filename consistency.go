@@ -34,7 +34,10 @@ func (c Consistency) applyRead(s *node.Guarantee) error {
 	return nil
 }
 
-func (c Consistency) applyMap(s *kv.MapOptions) error { return c.applyRead(&s.Read) }
+func (c Consistency) applyMap(s *kv.MapOptions) error {
+	s.Read.Linearizable = false // the last option counts
+	return c.applyRead(&s.Read)
+}
 
 // MaxStaleness bounds how stale a read may be: with MaxStaleness(5*time.Second), it misses at most the writes
 // of the last 5 seconds. Use it if an isolated instance must stop serving old entries. It is a [ReadOption],
@@ -60,4 +63,7 @@ func (m MaxStaleness) applyRead(s *node.Guarantee) error {
 	return nil
 }
 
-func (m MaxStaleness) applyMap(s *kv.MapOptions) error { return m.applyRead(&s.Read) }
+func (m MaxStaleness) applyMap(s *kv.MapOptions) error {
+	s.Read.Bounded = false // the last option counts
+	return m.applyRead(&s.Read)
+}

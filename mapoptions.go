@@ -24,6 +24,8 @@ import (
 // The cluster keeps one TTL or MaxIdle, MaxEntries, MaxBytes and EvictionPolicy per map. If instances disagree,
 // as during a deployment, the one that declared its value last wins while it is a member. The other options
 // apply only to calls through the returned map.
+//
+// If the options include several of type Consistency, or several of type MaxStaleness, the last one counts.
 type MapOption interface{ applyMap(*kv.MapOptions) error }
 
 // A WriteOption configures a single write. The only one is [TTL].

@@ -199,3 +199,43 @@ func TestHitWithMaxStalenessDoesNotAllocate(t *testing.T) {
 	wantResults(t, result(m.Get("k")), "1 true")
 	atMost(t, "allocations", testing.AllocsPerRun(10_000, func() { m.Get("k") }), 0)
 }
+
+// A wrapper can pass a default first, and the options of its caller after it.
+func TestLastMaxStalenessOfAMapCounts(t *testing.T) {
+	t.Parallel()
+	short, long := imdgo.MaxStaleness(time.Second), imdgo.MaxStaleness(time.Minute)
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n := c.Followers()[0]
+		relaxed := open[string, int](t, n.Cache, "m", short, long)
+		strict := open[string, int](t, n.Cache, "m", long, short)
+		ok(t, relaxed.Set(ctx, "k", 1))
+		time.Sleep(time.Second)
+		c.Isolate(n.Name)
+		defer c.Heal()
+		time.Sleep(5 * time.Second)
+		wantResults(t, result(relaxed.Get("k")), "1 true", result(strict.Get("k")), "0 false")
+
+		_, err := relaxed.GetEntry(ctxWithin(queryTime), "k", short, long) // a read satisfies all its options
+		wantErr(t, err, imdgo.ErrStale)
+	})
+}
+
+func TestLastConsistencyOfAMapCounts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		far := distantFollower(c)
+		relaxed := open[string, int](t, far.Cache, "m", imdgo.Linearizable, imdgo.Eventual)
+		strict := open[string, int](t, far.Cache, "m", imdgo.Eventual, imdgo.Linearizable)
+		writer := mapOn[int](t, c, c.Leader().Name, "m")
+		ok(t, writer.Set(ctx, "k", 1))
+		_, err := relaxed.GetEntry(ctx, "k")
+		wantErr(t, err, imdgo.ErrNotFound)
+		wantValue(t, strict, "k", 1)
+
+		ok(t, writer.Set(ctx, "other", 2))
+		_, err = relaxed.GetEntry(ctx, "other", imdgo.Linearizable, imdgo.Eventual) // a read satisfies all its options
+		ok(t, err)
+	})
+}
