@@ -2,6 +2,7 @@ package imdgo_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"time"
@@ -31,30 +32,59 @@ func ExampleMaxStaleness() {
 	// 350 true
 }
 
-// A login and a logout count on every connected instance as soon as they return, so a load balancer may send the
-// user's next request anywhere.
+// Sessions are never evicted, and survive a release that adds a field. A login and a logout count on every connected
+// instance as soon as they return, so a load balancer may send the user's next request anywhere.
+func ExampleOnlyCopy() {
+	cache, err := imdgo.New()
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer cache.Close()
+	sessions, err := imdgo.OpenMap[string, string](cache, "sessions",
+		imdgo.OnlyCopy(), imdgo.MaxBytes(64<<20), imdgo.TTL(24*time.Hour))
+	if err != nil {
+		log.Fatal(err)
+	}
+	ctx := context.Background()
+	if err := sessions.Set(ctx, "7f3a", "ada"); err != nil {
+		log.Fatal(err)
+	}
+	session, err := sessions.GetEntry(ctx, "7f3a")
+	fmt.Println(session.Value, err)
+	if err := sessions.Delete(ctx, "7f3a"); err != nil {
+		log.Fatal(err)
+	}
+	_, err = sessions.GetEntry(ctx, "7f3a")
+	fmt.Println(errors.Is(err, imdgo.ErrNotFound)) // any other error means that the answer is unknown
+	// Output:
+	// ada <nil>
+	// true
+}
+
+// A write counts on every connected instance as soon as it returns, so a load balancer may send the user's next
+// request anywhere.
 func ExampleWaitForAll() {
 	cache, err := imdgo.New()
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer cache.Close()
-	sessions, err := imdgo.OpenMap[string, string](cache, "sessions", imdgo.SchemaVersion(1), imdgo.WaitForAll())
+	drafts, err := imdgo.OpenMap[string, string](cache, "drafts", imdgo.WaitForAll())
 	if err != nil {
 		log.Fatal(err)
 	}
 	ctx := context.Background()
-	if err := sessions.Set(ctx, "7f3a", "ada", imdgo.TTL(30*time.Minute)); err != nil {
+	if err := drafts.Set(ctx, "ada", "Dear Bob", imdgo.TTL(30*time.Minute)); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(sessions.Get("7f3a")) // the same on every instance
-	if err := sessions.Delete(ctx, "7f3a"); err != nil {
+	fmt.Println(drafts.Get("ada")) // the same on every instance
+	if err := drafts.Delete(ctx, "ada"); err != nil {
 		log.Fatal(err)
 	}
-	_, found := sessions.Get("7f3a")
+	_, found := drafts.Get("ada")
 	fmt.Println(found)
 	// Output:
-	// ada true
+	// Dear Bob true
 	// false
 }
 

@@ -1,6 +1,7 @@
 package imdgo
 
 import (
+	"cmp"
 	"math"
 	"reflect"
 	"slices"
@@ -19,7 +20,8 @@ import (
 //   - expiry: [TTL], [TTLFunc], [MaxIdle] and [RefreshAfter];
 //   - size: [MaxEntries], [MaxBytes] and [EvictionPolicy];
 //   - values: [SchemaVersion], [Codec], [CopyOnRead] and [TagsFunc];
-//   - consistency: [WaitForAll], [Consistency] and [MaxStaleness].
+//   - consistency: [WaitForAll], [Consistency] and [MaxStaleness];
+//   - entries that cannot be reloaded: [OnlyCopy].
 //
 // The cluster keeps one TTL or MaxIdle, MaxEntries, MaxBytes and EvictionPolicy per map. If instances disagree,
 // as during a deployment, the one that declared its value last wins while it is a member. The other options
@@ -180,14 +182,45 @@ func (waitForAll) applyMap(s *kv.MapOptions) error {
 	return nil
 }
 
+// OnlyCopy returns a [MapOption] for entries that cannot be reloaded, such as sessions, tokens and one-time codes:
+//
+//	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions",
+//		imdgo.OnlyCopy(), imdgo.MaxBytes(64<<20), imdgo.TTL(24*time.Hour))
+//
+// It stands for [NoEviction], for SchemaVersion(1) unless you pass a [SchemaVersion], and, in a [Map], for
+// [WaitForAll]. Add [MaxBytes], or the map can take the memory of all others. A policy that evicts is [ErrInvalid],
+// and so is every call of GetOrLoad or GetOrLoadMany.
+//
+// If the static list in [WithMembers] has three or more addresses, or DNS discovery has a [WithMinInstances] of three
+// or more, a Map without a [MaxStaleness] gets one of 5 seconds. An isolated instance then stops accepting deleted
+// entries. With two instances, the survivor of a crash keeps reading.
+//
+// While this instance joins its cluster or catches up, [Map.Get] misses, but [Map.GetEntry] confirms a miss as a
+// [Linearizable] read does, or fails. So read a deny list with GetEntry. In a [PartitionedMap], Get and GetEntry
+// confirm every miss.
+//
+// Without [WithDataDir], the entries are lost if all instances stop, or if a majority of the voters crashes; in a
+// PartitionedMap, also if all replicas of a partition do. Use OnlyCopy from the first release: adding it to a map
+// without a SchemaVersion hides the existing entries.
+func OnlyCopy() MapOption { return onlyCopy{} }
+
+type onlyCopy struct{}
+
+func (onlyCopy) applyMap(s *kv.MapOptions) error {
+	version := uint32(1)
+	s.SchemaVersion = cmp.Or(s.SchemaVersion, &version)
+	s.OnlyCopy = true
+	return NoEviction.applyMap(s)
+}
+
 // SchemaVersion is a [MapOption] that names the version of a map's value type. A program reads only values that
 // were written with the same version. For any other, Get misses, GetOrLoad loads, and GetEntry, Update and
 // Increment return [ErrMapMismatch].
 //
 // By default, the version is derived from the names and kinds of the type's fields, so a release that changes
 // them starts with misses. That suits data that can be reloaded. For other data, such as sessions, set a
-// version from the first release, and keep it while fields are only added or removed: unknown fields are then
-// skipped, and missing ones are zero. Change it when a field is renamed or changes its meaning.
+// version from the first release, as [OnlyCopy] does, and keep it while fields are only added or removed: unknown
+// fields are then skipped, and missing ones are zero. Change it when a field is renamed or changes its meaning.
 //
 // The derived version cannot see into an interface or a type with its own marshaler, so set a version when such
 // an encoding changes. Maps of any without a codec ignore versions. See docs/deploying.md.
@@ -257,6 +290,7 @@ func (p EvictionPolicy) applyMap(s *kv.MapOptions) error {
 	if int(p) >= len(registry.PolicyNames) {
 		return errs.Invalidf("EvictionPolicy(%d): unknown policy", uint8(p))
 	}
+	s.NamesEvictingPolicy = s.NamesEvictingPolicy || p != NoEviction
 	s.Declare = append(s.Declare, command.Option{Field: command.FieldPolicy, Value: uint64(p)})
 	return nil
 }

@@ -47,25 +47,35 @@ func (s membershipSettings) validate(seeds []string) error {
 	return nil
 }
 
-// MissingMembers returns the number of members that the configuration expects, and the seeds that are not
-// among addresses. If a seed is a dns: or srv: name, which can resolve to any number of nodes, it returns
-// the bootstrap quorum and no names.
-func (c *Config) MissingMembers(addresses []string) (expected int, names []string) {
-	if slices.ContainsFunc(c.Members, discovery.IsDynamic) {
-		return c.Membership.BootstrapQuorum, nil
+// ExpectedMembers returns the number of members that the configuration expects: the length of a static list, or the
+// bootstrap quorum if a seed is a dns: or srv: name, which can resolve to any number of nodes.
+func (c *Config) ExpectedMembers() int {
+	if c.usesDNS() {
+		return c.Membership.BootstrapQuorum
+	}
+	return len(c.Members)
+}
+
+// MissingMembers returns the seeds of a static list that are not among addresses.
+func (c *Config) MissingMembers(addresses []string) (names []string) {
+	if c.usesDNS() {
+		return nil
 	}
 	for _, member := range c.Members {
 		if !slices.Contains(addresses, member) {
 			names = append(names, member)
 		}
 	}
-	return len(c.Members), names
+	return names
 }
+
+// usesDNS reports whether a seed is a dns: or srv: name.
+func (c *Config) usesDNS() bool { return slices.ContainsFunc(c.Members, discovery.IsDynamic) }
 
 // checkStableAddress returns an error if a node with a data directory would take its address from a dns: or srv: seed.
 // Even with srv:, that is its IP address whenever DNS does not list the node yet.
 func (c *Config) checkStableAddress() error {
-	if c.DataDir != "" && c.Advertise == "" && slices.ContainsFunc(c.Members, discovery.IsDynamic) {
+	if c.DataDir != "" && c.Advertise == "" && c.usesDNS() {
 		return errs.Invalidf("WithDataDir needs an address that survives a restart, which seeds %q do not provide: "+
 			"set WithAdvertiseAddr to a stable host name", c.Members)
 	}

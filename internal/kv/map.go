@@ -26,6 +26,7 @@ type Map struct {
 	Refresh  RefreshSchedule
 	Counters *Counters
 	Shared   *Shared
+	OnlyCopy bool // the entries cannot be reloaded
 	durations
 
 	guarantee   node.Guarantee // the default consistency of reads
@@ -77,6 +78,7 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 		Schema:      schema,
 		Counters:    counters,
 		Shared:      s.sharedOf(name),
+		OnlyCopy:    opts.OnlyCopy,
 		durations:   opts.durations,
 		guarantee:   opts.Read,
 		waitsForAll: opts.WaitForAll,
@@ -174,9 +176,9 @@ func (m *Map) shardOf(ctx context.Context, key Key) (*Shard, error) {
 // IsReplicated reports whether every node holds all entries of the map.
 func (m *Map) IsReplicated() bool { return m.local != nil }
 
-// IsLocal reports whether the map's reads are served from the local replica alone, so that GetOrLoad can
-// use [Typed.Get] for its lookup.
-func (m *Map) IsLocal() bool { return m.local != nil && !m.guarantee.Linearizable }
+// IsLocal reports whether GetOrLoad can use [Typed.Get] for its lookup: the map's reads are served from the local
+// replica alone, and it permits loads.
+func (m *Map) IsLocal() bool { return m.local != nil && !m.guarantee.Linearizable && !m.OnlyCopy }
 
 // Guarantee returns the default consistency of the map's reads.
 func (m *Map) Guarantee() node.Guarantee { return m.guarantee }

@@ -23,6 +23,9 @@ type MapOptions struct {
 	Codecs        []value.Codec
 	CopyOnRead    bool
 	WaitForAll    bool
+	OnlyCopy      bool
+
+	NamesEvictingPolicy bool // some option is a policy that evicts, even if a later one overrides it
 }
 
 // durations holds the map options that concern the age of entries. Zero means that an option is not set.
@@ -48,6 +51,9 @@ func (o *MapOptions) Check() error {
 	}
 	if o.Idle != 0 && o.TTLFunc != nil {
 		return errs.Invalidf("TTLFunc cannot be combined with MaxIdle")
+	}
+	if o.OnlyCopy && o.NamesEvictingPolicy {
+		return errs.Invalidf("OnlyCopy cannot be combined with a policy that evicts")
 	}
 	if o.Read.Bounded && o.Read.Staleness < time.Second {
 		return errs.Invalidf("MaxStaleness(%v): must be at least 1s for a map", o.Read.Staleness)

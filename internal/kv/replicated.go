@@ -21,6 +21,9 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 	if err != nil {
 		return nil, errs.Wrap("opening", name, err)
 	}
+	if m.OnlyCopy {
+		m.applyOnlyCopyDefaults()
+	}
 	table := s.node.Table(name)
 	if err := s.freeName(table, m.Target.Type); err != nil {
 		return nil, m.Wrap("opening", err)

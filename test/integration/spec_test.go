@@ -86,7 +86,7 @@ func TestBothKindsOfMaps(t *testing.T) {
 		"methods": methodSpecs, "errors": errorSpecs, "reads": readSpecs, "loads": loadSpecs,
 		"shared loads": sharedLoadSpecs, "refreshes": refreshSpecs, "updates": updateSpecs,
 		"increments": incrementSpecs, "idle": idleSpecs, "ownership": ownershipSpecs, "mistakes": mistakeSpecs,
-		"tokens": getAndDeleteSpecs,
+		"tokens": getAndDeleteSpecs, "only copies": onlyCopySpecs,
 	} {
 		forEachKind(t, name, func(t *testing.T, s *fixture) {
 			s.start(t, imdgotest.WithCacheOptions(imdgo.WithMaxValueSize(1000)))

@@ -1,0 +1,48 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/node"
+)
+
+// This file holds what differs in a map whose entries cannot be reloaded; see imdgo.OnlyCopy.
+
+// onlyCopyStaleness is the default MaxStaleness of a replicated map. It outlasts an election.
+const onlyCopyStaleness = 5 * time.Second
+
+// applyOnlyCopyDefaults sets the options that OnlyCopy implies only in a replicated map.
+func (m *Map) applyOnlyCopyDefaults() {
+	m.waitsForAll = true
+	// One of two instances has no quorum, so a bound would fail all its reads after the other has crashed.
+	if !m.guarantee.Bounded && m.Store.Config.ExpectedMembers() >= 3 {
+		m.guarantee.Bounded = true
+		m.guarantee.Staleness = onlyCopyStaleness
+	}
+}
+
+// readConfirmingMiss is like [Map.read], but repeats a miss as a linearizable read, unless the replica is that of a
+// replicated map and was complete. Otherwise a deny list would fail open on a starting node, and the replica of a
+// partition, for which no write waits, could miss a login.
+func (m *Map) readConfirmingMiss(ctx context.Context, key Key, opts ReadOptions) (Hit, error) {
+	resets := m.Store.node.Reads.Resets()
+	wasComplete := m.hasCompleteReplica()
+	h, err := m.read(ctx, key, opts)
+	isHit := h.Found() && !m.Checker.IsForeign(h.Format)
+	if err != nil || isHit || m.isLinearizable(m.guaranteeOf(opts)) {
+		return h, err
+	}
+	if wasComplete && m.hasCompleteReplica() && m.Store.node.Reads.Resets() == resets {
+		return h, nil
+	}
+	return m.read(ctx, key, ReadOptions{Guarantee: node.Guarantee{Linearizable: true}, Explicit: true})
+}
+
+// hasCompleteReplica reports whether the map is replicated, and this node is neither joining nor catching up.
+func (m *Map) hasCompleteReplica() bool { return m.IsReplicated() && m.Store.checkServing() == nil }
+
+// isLinearizable reports whether a read with g is linearizable. In a partitioned map, so is one with a bound.
+func (m *Map) isLinearizable(g node.Guarantee) bool {
+	return g.Linearizable || (g.Bounded && !m.IsReplicated())
+}

@@ -1,0 +1,245 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// onlyCopyStaleness is the MaxStaleness that OnlyCopy implies with three or more instances.
+const onlyCopyStaleness = 5 * time.Second
+
+var onlyCopySpecs = []spec{
+	{"loads are invalid, even for a hit", func(t *testing.T, s *fixture) {
+		loadMany := func(context.Context, []string) (map[string]int, error) { return nil, nil }
+		for _, opts := range [][]imdgo.MapOption{
+			{imdgo.OnlyCopy()},
+			{imdgo.OnlyCopy(), imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Minute)},
+		} {
+			for _, n := range s.Nodes() { // some hold a replica of the partition
+				m := openOn[int](t, s, n.Name, opts...)
+				ok(t, m.Set(ctx, "hit", 1))
+				for _, key := range []string{"hit", "miss"} {
+					_, err := m.GetOrLoad(ctx, key, loadValue(2))
+					wantErr(t, err, imdgo.ErrInvalid)
+					_, err = m.GetOrLoadMany(ctx, []string{key}, loadMany)
+					wantErr(t, err, imdgo.ErrInvalid)
+				}
+			}
+		}
+	}},
+	{"a full map rejects new entries", func(t *testing.T, s *fixture) {
+		m := openOn[int](t, s, "n1", imdgo.OnlyCopy(), imdgo.MaxEntries(16))
+		var err error
+		for i := 0; i < 17 && err == nil; i++ {
+			err = m.Set(ctx, fmt.Sprint(i), i)
+		}
+		wantErr(t, err, imdgo.ErrFull)
+	}},
+	{"the schema version is 1, unless another is given", func(t *testing.T, s *fixture) {
+		ok(t, openOn[productV1](t, s, "n1", imdgo.OnlyCopy()).Set(ctx, "k", productV1{7}))
+		for _, option := range []imdgo.MapOption{imdgo.OnlyCopy(), imdgo.SchemaVersion(1)} {
+			_, err := openOn[productV2](t, s, "n1", option).GetEntry(ctx, "k") // it has other fields
+			ok(t, err)
+		}
+		for _, opts := range [][]imdgo.MapOption{
+			{imdgo.OnlyCopy(), imdgo.SchemaVersion(2)},
+			{imdgo.SchemaVersion(2), imdgo.OnlyCopy()},
+			{imdgo.SchemaVersion(0), imdgo.OnlyCopy()},
+		} {
+			_, err := openOn[productV1](t, s, "n1", opts...).GetEntry(ctx, "k")
+			wantErr(t, err, imdgo.ErrMapMismatch)
+		}
+	}},
+}
+
+func TestOnlyCopyRejectsAPolicyThatEvicts(t *testing.T) {
+	t.Parallel()
+	cache := newSingleNode(t)
+	for _, opts := range [][]imdgo.MapOption{{imdgo.OnlyCopy(), imdgo.LRU}, {imdgo.S3FIFO, imdgo.OnlyCopy()}} {
+		_, err := imdgo.OpenMap[string, int](cache, "m", opts...)
+		wantErr(t, err, imdgo.ErrInvalid)
+		_, err = imdgo.OpenPartitionedMap[string, int](cache, "m", opts...)
+		wantErr(t, err, imdgo.ErrInvalid)
+	}
+	open[string, int](t, cache, "m", imdgo.OnlyCopy(), imdgo.NoEviction, imdgo.WaitForAll())
+}
+
+func TestOnlyCopyWriteWaitsForAll(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, slow := c.Leader(), c.Followers()[0]
+		c.Delay(leader.Name, slow.Name, 20*time.Millisecond)
+		ok(t, open[string, int](t, leader.Cache, "m", imdgo.OnlyCopy()).Set(ctx, "k", 1))
+		wantResults(t, result(open[string, int](t, slow.Cache, "m", imdgo.SchemaVersion(1)).Get("k")), "1 true")
+	})
+}
+
+// wantUnknown checks that a read has neither found an entry nor reported that there is none.
+func wantUnknown(t *testing.T, err error) {
+	t.Helper()
+	if err == nil || errors.Is(err, imdgo.ErrNotFound) {
+		t.Errorf("got error %v, want one that is not ErrNotFound", err)
+	}
+}
+
+// With two instances, no bound on staleness makes the read wait.
+func TestDenyListDoesNotFailOpenWhileAnInstanceJoins(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{2, 3} {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, size)
+			ok(t, open[string, int](t, c.Node("n1").Cache, "revoked", imdgo.OnlyCopy()).Set(ctx, "stolen", 1))
+			c.Stop("n2")
+			c.Isolate("n2")
+			revoked := open[string, int](t, c.Start("n2").Cache, "revoked", imdgo.OnlyCopy())
+			for _, opts := range [][]imdgo.ReadOption{nil, {imdgo.Eventual}} {
+				_, err := revoked.GetEntry(ctxWithin(time.Second), "stolen", opts...)
+				wantUnknown(t, err)
+			}
+
+			c.Heal()
+			_, err := revoked.GetEntry(ctxWithin(time.Minute), "stolen")
+			ok(t, err)
+			c.WaitReady()
+			c.Delay("n1", "n2", 10*time.Millisecond)
+			wantFasterThan(t, 0, func() { _, err = revoked.GetEntry(ctx, "valid") }) // a miss is now local
+			wantErr(t, err, imdgo.ErrNotFound)
+		})
+	}
+}
+
+// The isolated instance is removed, and drops its entries before it joins again.
+func TestDenyListDoesNotFailOpenWhileAnInstanceRejoins(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, n := c.Leader(), c.Followers()[0]
+		revoked := open[string, int](t, n.Cache, "revoked", imdgo.OnlyCopy(), imdgo.MaxStaleness(time.Hour))
+		ok(t, revoked.Set(ctx, "stolen", 1))
+		id := n.Cache.Stats().NodeID
+		c.Isolate(n.Name)
+		time.Sleep(5 * time.Second)
+		ok(t, leader.Cache.Cluster().Remove(ctx, id))
+		time.Sleep(15 * time.Second) // a node that still receives its removal keeps its ID
+		c.Delay(leader.Name, n.Name, 10*time.Millisecond)
+		c.Heal()
+		hasWaited := false
+		for start := time.Now(); time.Since(start) < 10*time.Second; time.Sleep(5 * time.Millisecond) {
+			hasWaited = hasWaited || n.Cache.Readable() != nil
+			if _, err := revoked.GetEntry(ctx, "stolen", imdgo.Eventual); errors.Is(err, imdgo.ErrNotFound) {
+				t.Fatalf("miss %v after the network has healed", time.Since(start))
+			}
+		}
+		if !hasWaited {
+			t.Error("the instance has not joined again")
+		}
+	})
+}
+
+func TestPartitionedOnlyCopyConfirmsEveryMiss(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(3)))
+		writer := openPartitioned[int](t, c.Node("n1").Cache, "m", imdgo.OnlyCopy())
+		reader := openPartitioned[int](t, c.Node("n2").Cache, "m", imdgo.OnlyCopy())
+		oldRelease := openPartitioned[int](t, c.Node("n2").Cache, "m", imdgo.SchemaVersion(0))
+		ok(t, oldRelease.SetMany(ctx, valuesFor(manyKeys("replaced", 8), 0)))
+		c.WaitReady()
+		c.Delay("n1", "n2", 20*time.Millisecond)
+		c.Delay("n3", "n2", 20*time.Millisecond)
+		for _, prefix := range []string{"new", "replaced"} {
+			for _, key := range manyKeys(prefix, 8) {
+				ok(t, writer.Set(ctx, key, 1))
+				wantResults(t, result(reader.Get(ctx, key)), "1 <nil>")
+			}
+		}
+
+		c.Isolate("n2")
+		defer c.Heal()
+		wantResults(t, result(reader.Get(ctx, "new0")), "1 <nil>") // a hit needs no quorum
+		_, err := reader.Get(ctxWithin(time.Second), "missing")
+		wantUnknown(t, err)
+		_, err = reader.GetEntry(ctxWithin(time.Second), "missing")
+		wantUnknown(t, err)
+	})
+}
+
+func TestIsolatedInstanceOfThreeStopsAcceptingADeletedSession(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n := c.Followers()[0]
+		sessions := open[string, int](t, c.Leader().Cache, "m", imdgo.OnlyCopy())
+		isolated := open[string, int](t, n.Cache, "m", imdgo.OnlyCopy())
+		lenient := open[string, int](t, n.Cache, "m", imdgo.MaxStaleness(time.Minute), imdgo.OnlyCopy())
+		ok(t, sessions.Set(ctx, "k", 1))
+		wantResults(t, result(isolated.Get("k")), "1 true")
+
+		c.Isolate(n.Name)
+		defer c.Heal()
+		ok(t, sessions.Delete(ctx, "k"))
+		time.Sleep(onlyCopyStaleness)
+		wantResults(t, result(isolated.Get("k")), "0 false", result(lenient.Get("k")), "1 true")
+		_, err := isolated.GetEntry(ctxWithin(time.Second), "k")
+		wantErr(t, err, imdgo.ErrStale)
+	})
+}
+
+func TestSurvivorOfTwoKeepsReadingSessions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 2)
+		sessions := open[string, int](t, c.Node("n1").Cache, "m", imdgo.OnlyCopy())
+		ok(t, sessions.Set(ctx, "k", 1))
+		c.Isolate("n2")
+		defer c.Heal()
+		time.Sleep(2 * onlyCopyStaleness)
+		wantResults(t, result(sessions.Get("k")), "1 true")
+		_, err := sessions.GetEntry(ctx, "missing")
+		wantErr(t, err, imdgo.ErrNotFound)
+	})
+}
+
+// A unit test, or a program on a laptop, does not call WaitReady.
+func TestOnlyCopyWorksRightAfterNew(t *testing.T) {
+	t.Parallel()
+	for range rounds(20) {
+		_, err := open[string, int](t, newSingleNode(t), "m", imdgo.OnlyCopy()).GetEntry(ctx, "k")
+		wantErr(t, err, imdgo.ErrNotFound)
+	}
+}
+
+func TestClientDeletesFromAnOnlyCopyMap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		sessions := open[string, int](t, c.Leader().Cache, "m", imdgo.OnlyCopy())
+		ok(t, sessions.Set(ctx, "k", 1))
+		remote := open[string, int](t, newClient(t, c), "m", imdgo.OnlyCopy())
+		_, err := remote.GetEntry(ctx, "k")
+		wantErr(t, err, errors.ErrUnsupported)
+		_, err = remote.GetOrLoad(ctx, "k", loadValue(2))
+		wantErr(t, err, imdgo.ErrInvalid)
+		ok(t, remote.Delete(ctx, "k"))
+		wantResults(t, result(sessions.Get("k")), "0 false")
+	})
+}
+
+func TestOnlyCopyHitDoesNotAllocate(t *testing.T) {
+	m := open[string, int](t, newSingleNode(t), "m", imdgo.OnlyCopy(), imdgo.MaxStaleness(time.Minute))
+	ok(t, m.Set(ctx, "k", 1))
+	wantResults(t, result(m.Get("k")), "1 true")
+	hit := func() {
+		m.Get("k")
+		_, _ = m.GetEntry(ctx, "k")
+	}
+	atMost(t, "allocations", testing.AllocsPerRun(10_000, hit), 0)
+}
