@@ -30,7 +30,7 @@ const DefaultPort = discovery.DefaultPort
 // one to [WithBindAddr]. To change the list of a running cluster, change one address per deployment; see
 // docs/configuration.md.
 //
-// If the addresses are dynamic, as in Kubernetes, use DNS discovery, which requires [WithBootstrapQuorum].
+// If the addresses are dynamic, as in Kubernetes, use DNS discovery, which requires [WithMinInstances].
 // "dns:host:port" stands for every IP address of host, as with a headless service. "srv:name" stands for
 // every target of an SRV record. The names need not resolve when New is called.
 func WithMembers(addrs ...string) Option {
@@ -99,19 +99,18 @@ func WithAdvertiseAddr(addr string) Option {
 	})
 }
 
-// WithBootstrapQuorum sets how many instances must agree to bootstrap a cluster, or to resume one that has lost
-// its quorum. It is required with DNS discovery, and rarely needed otherwise; see [WithMembers]. Use the same
-// value on all instances.
+// WithMinInstances sets the smallest number of instances that you run: the replicas of a Deployment, or the minimum
+// of an autoscaler. DNS discovery requires it; see [WithMembers]. With a static list or no members, it has no effect.
+// Use the same value on all instances.
 //
-// With DNS discovery, choose a majority of the minimum number of instances: 2 for an autoscaler with 3 to 30
-// pods. For one or two instances, see docs/kubernetes.md. With a static list, n must be a majority of the list,
-// and can only raise the default, which is already safe.
-func WithBootstrapQuorum(n int) Option {
+// It takes n/2 + 1 instances to bootstrap a cluster, or to resume one that has lost its quorum. If you run two, and
+// the survivor of a crash must accept writes, use WithMinInstances(1); see docs/kubernetes.md.
+func WithMinInstances(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 {
-			return errs.Invalidf("WithBootstrapQuorum(%d): must be at least 1", n)
+			return errs.Invalidf("WithMinInstances(%d): must be at least 1", n)
 		}
-		s.Membership.BootstrapQuorum = n
+		s.Membership.MinInstances = n
 		return nil
 	})
 }

@@ -75,7 +75,7 @@ func (c *Config) validateMember() error {
 		return errs.Invalidf("both WithMemoryPercent(%v) and WithMemoryBytes(%d) are set: use one of them",
 			m.Percent, m.Bytes)
 	}
-	if err := c.Membership.validate(c.Members); err != nil {
+	if err := c.checkMinInstances(); err != nil {
 		return err
 	}
 	return c.checkStableAddress()

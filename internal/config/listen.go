@@ -89,7 +89,7 @@ func (c *Config) nodeConfig() (node.Config, discovery.Host) {
 		Settings: membership.Settings{
 			Members:         c.Members,
 			HasSeeds:        len(c.Members) > 0,
-			BootstrapQuorum: c.Membership.BootstrapQuorum,
+			BootstrapQuorum: c.bootstrapQuorum(),
 			MaxVoters:       c.Membership.MaxVoters,
 			DeadTimeout:     c.Membership.deadTimeout(c.DataDir != ""),
 			Release:         Release(),

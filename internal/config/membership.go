@@ -10,9 +10,9 @@ import (
 
 // membershipSettings holds the options for bootstrap, voters and recovery.
 type membershipSettings struct {
-	BootstrapQuorum int // the number of nodes needed to form a new cluster; 0 if unset
-	MaxVoters       int
-	DeadTimeout     time.Duration // a negative value selects the default; see deadTimeout
+	MinInstances int // 0 if unset
+	MaxVoters    int
+	DeadTimeout  time.Duration // a negative value selects the default; see deadTimeout
 }
 
 var defaultMembership = membershipSettings{MaxVoters: 5, DeadTimeout: -1}
@@ -29,29 +29,29 @@ func (s membershipSettings) deadTimeout(durable bool) time.Duration {
 	return time.Minute
 }
 
-// validate checks the bootstrap quorum against the seeds. A quorum that is too small would let two clusters
-// bootstrap.
-func (s membershipSettings) validate(seeds []string) error {
-	dnsMode := slices.ContainsFunc(seeds, discovery.IsDynamic)
-	switch {
-	case s.BootstrapQuorum == 0 && dnsMode:
-		return errs.Invalidf("seeds %q resolve to multiple nodes: set WithBootstrapQuorum to a majority of the "+
-			"minimum number of nodes", seeds)
-	case s.BootstrapQuorum == 0 || dnsMode:
-		return nil
-	case s.BootstrapQuorum > len(seeds) || s.BootstrapQuorum <= len(seeds)/2:
-		return errs.Invalidf(
-			"WithBootstrapQuorum(%d): must be between %d and %d for seeds %q",
-			s.BootstrapQuorum, len(seeds)/2+1, len(seeds), seeds)
+// checkMinInstances returns an error if DNS discovery lacks the number from which its bootstrap quorum follows.
+func (c *Config) checkMinInstances() error {
+	if c.usesDNS() && c.Membership.MinInstances == 0 {
+		return errs.Invalidf("members %q can resolve to any number of instances: set WithMinInstances to the "+
+			"smallest number that you run", c.Members)
 	}
 	return nil
 }
 
+// bootstrapQuorum returns the number of nodes that DNS discovery needs to form a cluster. It returns 0 for a static
+// list, whose length decides that.
+func (c *Config) bootstrapQuorum() int {
+	if !c.usesDNS() {
+		return 0
+	}
+	return c.Membership.MinInstances/2 + 1
+}
+
 // ExpectedMembers returns the number of members that the configuration expects: the length of a static list, or the
-// bootstrap quorum if a seed is a dns: or srv: name, which can resolve to any number of nodes.
+// minimum number of instances if a seed is a dns: or srv: name, which can resolve to any number of nodes.
 func (c *Config) ExpectedMembers() int {
 	if c.usesDNS() {
-		return c.Membership.BootstrapQuorum
+		return c.Membership.MinInstances
 	}
 	return len(c.Members)
 }

@@ -53,7 +53,7 @@ func (d *driver) bootstrap(c lifecycle.Configuration) error {
 	members := slices.Concat(c.Voters, c.NonVoters)
 	d.cfg.Log.Info("bootstrapped cluster", "event", "cluster_bootstrapped", "cluster", d.metadata.Cluster().String(),
 		"members", strings.Join(transport.NodeIDStrings(members), " "))
-	if len(members) == 1 && d.cfg.HasSeeds && !d.policy.Dynamic { // with DNS, WithBootstrapQuorum(1) requests that
+	if len(members) == 1 && d.cfg.HasSeeds && !d.policy.Dynamic { // with DNS, WithMinInstances(1) requests that
 		d.cfg.Log.Warn("bootstrapped a single-node cluster although seeds are configured: check WithMembers",
 			"event", "bootstrapped_alone", "seeds", d.cfg.Members)
 	}
@@ -194,7 +194,7 @@ func (d *driver) checkSeeds(ctx context.Context) bool {
 		// yet.
 		if len(nodes) > 1 || (nodes[d.metadata.Incarnation] && unresponsive > 0) {
 			d.peers.observeConflicts(whileLeaderless, newConflict("config_mismatch", "seed %q resolves to several "+
-				"nodes, including %s: use %q, and set WithBootstrapQuorum to a majority of the minimum size",
+				"nodes, including %s: use %q, and set WithMinInstances to the smallest number that you run",
 				shared.Seed, strings.Join(shared.Others, ", "), "dns:"+shared.Seed))
 			return false
 		}

@@ -191,7 +191,7 @@ func TestHostNameKeepsDataDirectoryAtNewIPAddress(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s := &statefulSet{dir: t.TempDir()}
 					s.Cluster = imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithResolver(&s.dns),
-						imdgo.WithMembers(strings.Fields(seeds)...), imdgo.WithBootstrapQuorum(2),
+						imdgo.WithMembers(strings.Fields(seeds)...), imdgo.WithMinInstances(3),
 						imdgo.WithClusterName("shop")))
 					s.publish(pod(1), pod(2), pod(3))
 					s.start("a", pod(1))

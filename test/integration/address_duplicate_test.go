@@ -152,7 +152,7 @@ func TestJobAssumesLongNameOfOnlyPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := srvResolver(1)
 		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
-			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(1), imdgo.WithResolver(dns)))
+			imdgo.WithMembers("srv:shop"), imdgo.WithMinInstances(1), imdgo.WithResolver(dns)))
 		job := c.Start(pod(1))
 		c.WaitReady()
 		a := startPod(c, dns, 1, pod(2))
@@ -170,7 +170,7 @@ func TestLastVoterAbandonsJobWithPodName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := srvResolver(3)
 		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
-			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns),
+			imdgo.WithMembers("srv:shop"), imdgo.WithMinInstances(3), imdgo.WithResolver(dns),
 			imdgo.WithDeadMemberTimeout(15*time.Second)))
 		startPod(c, dns, 1, pod(1))
 		c.Start(pod(2))
@@ -193,7 +193,7 @@ func TestJobWithPodNameTransfersLeadership(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := srvResolver(3)
 		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
-			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns)))
+			imdgo.WithMembers("srv:shop"), imdgo.WithMinInstances(3), imdgo.WithResolver(dns)))
 		job := c.Start(pod(1))
 		startPod(c, dns, 2, pod(2))
 		startPod(c, dns, 3, pod(3))
@@ -215,7 +215,7 @@ func TestLastVoterFindsPodByJobName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dns := srvResolver(2)
 		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
-			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns),
+			imdgo.WithMembers("srv:shop"), imdgo.WithMinInstances(3), imdgo.WithResolver(dns),
 			imdgo.WithDeadMemberTimeout(15*time.Second)))
 		job, b := c.Start(pod(1)), startPod(c, dns, 2, pod(2))
 		c.WaitReady()

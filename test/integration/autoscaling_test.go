@@ -32,7 +32,7 @@ type autoscaled struct {
 func newAutoscaled(t *testing.T) *autoscaled {
 	a := new(autoscaled)
 	a.Cluster = imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"),
-		imdgo.WithResolver(&a.dns), imdgo.WithBootstrapQuorum(2),
+		imdgo.WithResolver(&a.dns), imdgo.WithMinInstances(3),
 		imdgo.WithLogger(slog.New(slog.NewTextHandler(&a.log, nil)))))
 	return a
 }

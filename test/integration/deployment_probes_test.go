@@ -12,8 +12,8 @@ import (
 
 // The two Deployments of docs/kubernetes.md.
 var (
-	defaultManifest  = manifest{replicas: 3, quorum: 2, leaderTimeout: 2 * time.Minute}
-	sessionsManifest = manifest{replicas: 3, quorum: 2, minReady: 45 * time.Second}
+	defaultManifest  = manifest{replicas: 3, minInstances: 3, leaderTimeout: 2 * time.Minute}
+	sessionsManifest = manifest{replicas: 3, minInstances: 3, minReady: 45 * time.Second}
 )
 
 // longerThanProbesWait exceeds the default manifest's wait for a leader, plus the start of a container.

@@ -30,7 +30,7 @@ const (
 // forEachPod runs a test once for each pod of a manifest. The standard tier takes only the first.
 func forEachPod(t *testing.T, m manifest, test func(d *kubeDeployment, pod int)) {
 	for pod := range testtier.Pick(1, m.replicas) {
-		t.Run(fmt.Sprintf("pod %d of %d, quorum %d", pod+1, m.replicas, m.quorum), func(t *testing.T) {
+		t.Run(fmt.Sprintf("pod %d of %d, minimum %d", pod+1, m.replicas, m.minInstances), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { test(runManifest(t, m), pod) })
 		})
 	}
@@ -43,7 +43,7 @@ func TestCrashLoopLeavesTheOldPodsWriting(t *testing.T) {
 	for i, pause := range pauses[:testtier.Pick(1, 3)] {
 		synctest.Test(t, func(t *testing.T) {
 			replicas := i + 1
-			d := runManifest(t, manifest{replicas: replicas, quorum: replicas/2 + 1})
+			d := runManifest(t, manifest{replicas: replicas, minInstances: replicas})
 			p := d.create()
 			d.locked(func() { p.broken = true })
 			time.Sleep(8 * time.Second)
@@ -65,7 +65,7 @@ func TestRolloutOfOneOrTwoPodsKeepsEntries(t *testing.T) {
 	for _, n := range []int{1, 2} {
 		for skipsClose, pause := range map[bool]time.Duration{false: electionPause, true: listingPause} {
 			synctest.Test(t, func(t *testing.T) {
-				d := runManifest(t, manifest{replicas: n, quorum: n, skipsClose: skipsClose})
+				d := runManifest(t, manifest{replicas: n, minInstances: n, skipsClose: skipsClose})
 				d.rollOut()
 				time.Sleep(preStopTime + pause)
 				d.wantHealed(pause)
@@ -76,7 +76,7 @@ func TestRolloutOfOneOrTwoPodsKeepsEntries(t *testing.T) {
 
 func TestOnlyPodRestartsEmpty(t *testing.T) {
 	t.Parallel()
-	forEachPod(t, manifest{replicas: 1, quorum: 1}, func(d *kubeDeployment, pod int) {
+	forEachPod(t, manifest{replicas: 1, minInstances: 1}, func(d *kubeDeployment, pod int) {
 		d.crash(d.live()[pod])
 		d.awaitReady(1, recoveryPause)
 		if d.lostSessions() == 0 {
@@ -89,7 +89,7 @@ func TestSuccessorOfTheOnlyPodBecomesReady(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	for _, isMachineLost := range []bool{false, true} {
-		forEachPod(t, manifest{replicas: 1, quorum: 1}, func(d *kubeDeployment, pod int) {
+		forEachPod(t, manifest{replicas: 1, minInstances: 1}, func(d *kubeDeployment, pod int) {
 			p := d.live()[pod]
 			d.kill(p)
 			if isMachineLost {
@@ -107,7 +107,7 @@ func TestPairSurvivesCrashBesideExitedPod(t *testing.T) {
 	t.Parallel()
 	for name, lifetime := range map[string]time.Duration{"unlisted": 6 * time.Second, "listed": listingPause} {
 		t.Run(name, func(t *testing.T) {
-			forEachPod(t, manifest{replicas: 2, quorum: 2}, func(d *kubeDeployment, pod int) {
+			forEachPod(t, manifest{replicas: 2, minInstances: 2}, func(d *kubeDeployment, pod int) {
 				p := d.create()
 				d.locked(func() { p.broken = true })
 				time.Sleep(lifetime)
@@ -124,7 +124,7 @@ func TestDeletingThePodOfALostMachineHeals(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	for replicas, pause := range map[int]time.Duration{2: deletionPause, 3: 2 * electionPause} {
-		forEachPod(t, manifest{replicas: replicas, quorum: 2}, func(d *kubeDeployment, pod int) {
+		forEachPod(t, manifest{replicas: replicas, minInstances: 2}, func(d *kubeDeployment, pod int) {
 			p := d.live()[pod]
 			d.network.Isolate(p.ip)
 			d.kill(p)
@@ -137,7 +137,7 @@ func TestDeletingThePodOfALostMachineHeals(t *testing.T) {
 
 func TestOneOfTwoPodsContinuesAloneWithQuorumOfOne(t *testing.T) {
 	t.Parallel()
-	forEachPod(t, manifest{replicas: 2, quorum: 1}, func(d *kubeDeployment, pod int) {
+	forEachPod(t, manifest{replicas: 2, minInstances: 1}, func(d *kubeDeployment, pod int) {
 		d.kill(d.live()[pod])
 		d.replicas--
 		d.wantHealed(recoveryPause)
@@ -161,7 +161,7 @@ func TestFollowerOfPairRestartsAtOnce(t *testing.T) {
 
 func TestThirdPodReplacesOneOfTwoThatCannotRestart(t *testing.T) {
 	t.Parallel()
-	forEachPod(t, manifest{replicas: 2, quorum: 2}, func(d *kubeDeployment, pod int) {
+	forEachPod(t, manifest{replicas: 2, minInstances: 2}, func(d *kubeDeployment, pod int) {
 		d.kill(d.live()[pod])
 		d.create()
 		d.wantHealed(listingPause)
@@ -171,7 +171,7 @@ func TestThirdPodReplacesOneOfTwoThatCannotRestart(t *testing.T) {
 // By the time that DNS lists the new pod, the old address no longer refuses connections, but drops them.
 func TestDeletingOneOfTwoPodsThatCannotRestartHeals(t *testing.T) {
 	t.Parallel()
-	forEachPod(t, manifest{replicas: 2, quorum: 2}, func(d *kubeDeployment, pod int) {
+	forEachPod(t, manifest{replicas: 2, minInstances: 2}, func(d *kubeDeployment, pod int) {
 		p := d.live()[pod]
 		d.kill(p)
 		d.terminate(p)
@@ -186,7 +186,7 @@ func TestCrashAfterRolloutCostsNoMoreThanAtOtherTimes(t *testing.T) {
 	t.Parallel()
 	for _, delay := range []time.Duration{7 * time.Second, 20 * time.Second, 50 * time.Second} {
 		t.Run(fmt.Sprint("after ", delay), func(t *testing.T) {
-			m := manifest{replicas: 2, quorum: 2, minReady: 45 * time.Second}
+			m := manifest{replicas: 2, minInstances: 2, minReady: 45 * time.Second}
 			forEachPod(t, m, func(d *kubeDeployment, pod int) {
 				d.rollOut()
 				time.Sleep(delay)
@@ -201,8 +201,8 @@ func TestCrashAfterRolloutCostsNoMoreThanAtOtherTimes(t *testing.T) {
 func TestCrashOfOneOfTwoUnlistedPodsWaitsForDNS(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	for _, quorum := range []int{1, 2} {
-		forEachPod(t, manifest{replicas: 2, quorum: quorum}, func(d *kubeDeployment, pod int) {
+	for _, minInstances := range []int{1, 2} {
+		forEachPod(t, manifest{replicas: 2, minInstances: minInstances}, func(d *kubeDeployment, pod int) {
 			d.rollOut()
 			time.Sleep(preStopTime + time.Second)
 			d.crash(d.live()[pod])
@@ -215,9 +215,9 @@ func TestThreeReadyPodsTolerateOneCrashAfterFastRollout(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	for name, m := range map[string]manifest{
-		"with Close":    {replicas: 3, quorum: 2},
-		"without Close": {replicas: 3, quorum: 2, skipsClose: true},
-		"autoscaled":    {replicas: 3, quorum: 1},
+		"with Close":    {replicas: 3, minInstances: 3},
+		"without Close": {replicas: 3, minInstances: 3, skipsClose: true},
+		"autoscaled":    {replicas: 3, minInstances: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			forEachPod(t, m, func(d *kubeDeployment, pod int) {
@@ -234,7 +234,7 @@ func TestThreeReadyPodsTolerateOneCrashAfterFastRollout(t *testing.T) {
 func TestThreeReadyPodsTolerateOneCrashAfterScalingUp(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		d := runManifest(t, manifest{replicas: 1, quorum: 1})
+		d := runManifest(t, manifest{replicas: 1, minInstances: 1})
 		d.replicas = 3
 		d.create()
 		d.create()
@@ -259,14 +259,14 @@ func (f rejectingFirewall) Dial(ctx context.Context, addr string) (net.Conn, err
 
 func TestRejectingFirewallSplitsPairOnlyWithQuorumOfOne(t *testing.T) {
 	t.Parallel()
-	for _, quorum := range []int{1, 2} {
+	for _, minInstances := range []int{1, 2} {
 		synctest.Test(t, func(t *testing.T) {
 			a := newAutoscaled(t)
 			a.list(2)
 			var enabled atomic.Bool
 			for _, name := range pods(1, 2) {
 				network := rejectingFirewall{a.Net().Node(name), &enabled}
-				a.Start(name, imdgo.WithBootstrapQuorum(quorum), imdgo.WithNetwork(network))
+				a.Start(name, imdgo.WithMinInstances(minInstances), imdgo.WithNetwork(network))
 			}
 			a.WaitReady()
 			ok(t, a.Leader().Cache.Set("before", "kept"))
@@ -276,8 +276,8 @@ func TestRejectingFirewallSplitsPairOnlyWithQuorumOfOne(t *testing.T) {
 			time.Sleep(recoveryPause)
 			for _, n := range a.Nodes() {
 				err := n.Cache.Set("during", n.Name)
-				if isSplit := err == nil; isSplit != (quorum == 1) {
-					t.Errorf("quorum %d: Set on %s = %v", quorum, n.Name, err)
+				if isSplit := err == nil; isSplit != (minInstances == 1) {
+					t.Errorf("minimum %d: Set on %s = %v", minInstances, n.Name, err)
 				}
 			}
 
@@ -296,13 +296,13 @@ func TestRejectingFirewallSplitsPairOnlyWithQuorumOfOne(t *testing.T) {
 func TestRejectingFirewallSplitsThreePodsOnlyAsPair(t *testing.T) {
 	t.Parallel()
 	for _, tt := range []struct {
-		quorum  int
-		gap     time.Duration
-		isSplit bool
+		minInstances int
+		gap          time.Duration
+		isSplit      bool
 	}{
-		{quorum: 1},
-		{quorum: 1, gap: 5 * time.Second, isSplit: true},
-		{quorum: 2, gap: 5 * time.Second},
+		{minInstances: 1},
+		{minInstances: 1, gap: 5 * time.Second, isSplit: true},
+		{minInstances: 2, gap: 5 * time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			a := newAutoscaled(t)
@@ -310,7 +310,7 @@ func TestRejectingFirewallSplitsThreePodsOnlyAsPair(t *testing.T) {
 			var enabled atomic.Bool
 			for _, name := range pods(1, 3) {
 				network := rejectingFirewall{a.Net().Node(name), &enabled}
-				a.Start(name, imdgo.WithBootstrapQuorum(tt.quorum), imdgo.WithNetwork(network))
+				a.Start(name, imdgo.WithMinInstances(tt.minInstances), imdgo.WithNetwork(network))
 			}
 			a.WaitReady()
 			leader := a.Leader()
@@ -324,7 +324,7 @@ func TestRejectingFirewallSplitsThreePodsOnlyAsPair(t *testing.T) {
 			time.Sleep(recoveryPause)
 			err := leader.Cache.Set("during", "alone")
 			if isSplit := err == nil; isSplit != tt.isSplit {
-				t.Errorf("quorum %d, gap %v: Set on the former leader = %v", tt.quorum, tt.gap, err)
+				t.Errorf("minimum %d, gap %v: Set on the former leader = %v", tt.minInstances, tt.gap, err)
 			}
 
 			enabled.Store(false)
@@ -356,7 +356,7 @@ func TestNodeThatFindsNoClusterSaysWhy(t *testing.T) {
 				wantAfter(4*time.Minute, 1)
 				wantAfter(time.Minute, 2)
 			}
-			explains := regexp.MustCompile(`requires 2 seeds, but only .{2,3}10.0.0.1:6701.*WithBootstrapQuorum`)
+			explains := regexp.MustCompile(`requires 2 seeds, but only .{2,3}10.0.0.1:6701.*WithMinInstances`)
 			for _, text := range []string{a.log.String(), n.Cache.Readable().Error()} {
 				if !explains.MatchString(text) || strings.Contains(text, "headless") {
 					t.Errorf("wrong explanation: %s", text)
@@ -370,7 +370,7 @@ func TestHealthySmallDeploymentsReportNothing(t *testing.T) {
 	t.Parallel()
 	for _, n := range []int{1, 2} {
 		synctest.Test(t, func(t *testing.T) {
-			d := runManifest(t, manifest{replicas: n, quorum: n})
+			d := runManifest(t, manifest{replicas: n, minInstances: n})
 			problems := d.ready()[0].cache.Cluster().Problems()
 			if len(problems) > 0 || d.logs() != "" {
 				t.Errorf("%d pods report %v, and log:\n%s", n, problems, d.logs())
@@ -381,7 +381,7 @@ func TestHealthySmallDeploymentsReportNothing(t *testing.T) {
 
 func TestCrashOfOneOfTwoPodsLogsEachFactOnce(t *testing.T) {
 	t.Parallel()
-	forEachPod(t, manifest{replicas: 2, quorum: 2}, func(d *kubeDeployment, pod int) {
+	forEachPod(t, manifest{replicas: 2, minInstances: 2}, func(d *kubeDeployment, pod int) {
 		d.crash(d.live()[pod])
 		survivor := d.ready()[0].cache
 		for range 2 * recoveryPause / requestInterval {

@@ -30,11 +30,11 @@ const (
 
 // A manifest describes a Deployment with a maxSurge of 1 and a maxUnavailable of 0, and its service.
 type manifest struct {
-	replicas   int
-	quorum     int           // see imdgo.WithBootstrapQuorum
-	minReady   time.Duration // minReadySeconds
-	skipsClose bool          // the service exits on SIGTERM without Close
-	secret     string        // that of new pods
+	replicas     int
+	minInstances int           // see imdgo.WithMinInstances
+	minReady     time.Duration // minReadySeconds
+	skipsClose   bool          // the service exits on SIGTERM without Close
+	secret       string        // that of new pods
 
 	// leaderTimeout selects the probes of examples/catalog, which pass after that long without a leader. If it is 0,
 	// the service has the strict probes of package admin.
@@ -207,7 +207,7 @@ func (d *kubeDeployment) start(p *kubePod) *container {
 	}
 	var err error
 	c.cache, err = imdgo.New(imdgo.WithMembers("dns:shop-cache"), imdgo.WithResolver(d),
-		imdgo.WithBootstrapQuorum(d.quorum), imdgo.WithClusterName("shop"), imdgo.WithMemoryBytes(16<<20),
+		imdgo.WithMinInstances(d.minInstances), imdgo.WithClusterName("shop"), imdgo.WithMemoryBytes(16<<20),
 		imdgo.WithBindAddr(p.ip+":6701"), imdgo.WithNetwork(d.network.Node(p.ip)), security,
 		imdgo.WithLogger(slog.New(slog.NewTextHandler(c.log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
 	ok(d.t, err)

@@ -82,7 +82,7 @@ func TestPodsBehindOneDNSNameBootstrapOneCluster(t *testing.T) {
 				dns := new(fakeResolver)
 				c := imdgotest.NewCluster(t, 0,
 					imdgotest.WithCacheOptions(imdgo.WithMembers(member), imdgo.WithResolver(dns),
-						imdgo.WithBootstrapQuorum(2)))
+						imdgo.WithMinInstances(3)))
 				for i := range 3 {
 					c.Start(pod(i))
 				}
@@ -126,7 +126,7 @@ func TestPartialDNSResponsesBootstrapOneCluster(t *testing.T) {
 		dns := &consulResolver{random: random}
 		c := imdgotest.NewCluster(t, 0,
 			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop.service.consul"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(4)))
+				imdgo.WithMinInstances(7)))
 		for i := range 7 {
 			c.Start(pod(i))
 		}
@@ -165,7 +165,7 @@ func TestResolverIsQueriedForCanonicalNames(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dns := &cnameResolver{queries: make(chan string, 1)}
 			newSingleNode(t, append(opts, imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(2), imdgo.WithBindAddr("127.0.0.1:0"))...)
+				imdgo.WithMinInstances(3), imdgo.WithBindAddr("127.0.0.1:0"))...)
 			select {
 			case host := <-dns.queries:
 				if host != "shop" {
@@ -198,7 +198,7 @@ func TestMigrationFromSeedsToDNS(t *testing.T) {
 		for _, next := range [][]string{append(names, "dns:cache"), {"dns:cache"}} {
 			for i := range names {
 				c.Stop(pod(i + 1))
-				c.Start(pod(i+1), imdgo.WithMembers(next...), imdgo.WithBootstrapQuorum(2))
+				c.Start(pod(i+1), imdgo.WithMembers(next...), imdgo.WithMinInstances(3))
 				c.WaitReady()
 			}
 		}
@@ -214,7 +214,7 @@ func TestPartitionedPodsDoNotBootstrapTwoClusters(t *testing.T) {
 		dns.set("imdgo", pod(0), pod(1), pod(2), pod(3))
 		c := imdgotest.NewCluster(t, 0,
 			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(3)))
+				imdgo.WithMinInstances(4)))
 		c.Partition([]string{pod(0), pod(1)}, []string{pod(2), pod(3)})
 		for i := range 4 {
 			c.Start(pod(i))
@@ -240,13 +240,11 @@ func TestDelayedPodsBootstrapOneCluster(t *testing.T) {
 	for seed := range rounds(12) {
 		synctest.Test(t, func(t *testing.T) {
 			dns := new(fakeResolver)
-			quorum, pods := 2+seed%2, 3+seed%3
-			if 2*quorum <= pods {
-				quorum++
-			}
+			pods := 3 + seed%3
+			minInstances := max(pods, 3+2*(seed%2)) // a quorum of 3 may need all pods
 			c := imdgotest.NewCluster(t, 0,
 				imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
-					imdgo.WithBootstrapQuorum(quorum)))
+					imdgo.WithMinInstances(minInstances)))
 			var published []string
 			for i := range pods {
 				p := pod((i*seed + i) % 250)
@@ -281,7 +279,7 @@ func TestSeedWithSeveralAddressesDoesNotBootstrap(t *testing.T) {
 			cancel()
 			wantErr(t, err, imdgo.ErrNoLeader)
 			text := err.Error()
-			if !strings.Contains(text, "dns:imdgo:6701") || !strings.Contains(text, "WithBootstrapQuorum") {
+			if !strings.Contains(text, "dns:imdgo:6701") || !strings.Contains(text, "WithMinInstances") {
 				t.Errorf("error does not suggest DNS mode: %v", err)
 			}
 		}
@@ -327,7 +325,7 @@ func TestWaitReadyReportsNonHeadlessService(t *testing.T) {
 		dns.set("shop", "10.96.0.1")
 		c := imdgotest.NewCluster(t, 0,
 			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(2)))
+				imdgo.WithMinInstances(3)))
 		c.Start(pod(1))
 		c.Start(pod(2))
 		wantNotReady(t, c.Node(pod(1)), "10.96.0.1:6701", "must be headless")
@@ -344,7 +342,7 @@ func TestWaitReadyNamesClusterWithoutLeader(t *testing.T) {
 		dns.set("shop", pod(1), pod(2))
 		c := imdgotest.NewCluster(t, 0,
 			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(2)))
+				imdgo.WithMinInstances(3)))
 		c.Start(pod(1))
 		c.Start(pod(2))
 		c.WaitReady()
@@ -373,29 +371,72 @@ func wantNotReady(t *testing.T, n *imdgotest.Node, substrings ...string) {
 func TestDifferentSettingsAreLoggedOnce(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		option imdgo.Option
-		text   string
+		members []string
+		option  imdgo.Option
+		text    string
 	}{
-		"members": {imdgo.WithMembers("n1", "n2", "n3", "n4"), "pass the same seeds to WithMembers"},
-		"quorum":  {imdgo.WithBootstrapQuorum(3), "use the same value"},
+		"members": {pods(1, 3), imdgo.WithMembers(pods(1, 4)...), "pass the same seeds to WithMembers"},
+		"minimum": {[]string{"dns:shop"}, imdgo.WithMinInstances(5), "use the same value for WithMinInstances"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				log := new(lockedBuffer)
-				c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart(),
-					imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
-						&slog.HandlerOptions{Level: slog.LevelWarn})))))
-				c.Start("n1")
-				c.Start("n2")
-				c.Start("n3", test.option)
-				c.WaitReady() // different settings alone do not make WaitReady fail
+				a := newAutoscaled(t)
+				a.list(3)
+				members := imdgo.WithMembers(test.members...)
+				a.Start(pod(1), members)
+				a.Start(pod(2), members)
+				a.Start(pod(3), members, test.option)
+				a.WaitReady() // different settings alone do not make WaitReady fail
 				time.Sleep(3 * time.Second)
-				if n := log.count(test.text); n < 2 || n > 4 { // each side of one or two pairs of nodes warns once
-					t.Errorf("%d warnings:\n%s", n, log)
+				if n := a.log.count(test.text); n < 2 || n > 4 { // each side of one or two pairs of nodes warns once
+					t.Errorf("%d warnings:\n%s", n, a.log.String())
 				}
 			})
 		})
 	}
+}
+
+func TestClusterFormsWithAMajorityOfTheMinimum(t *testing.T) {
+	t.Parallel()
+	for minimum, quorum := range map[int]int{1: 1, 2: 2, 3: 2, 4: 3, 5: 3} {
+		for running := max(quorum-1, 1); running <= quorum; running++ {
+			synctest.Test(t, func(t *testing.T) {
+				a := newAutoscaled(t)
+				a.list(running)
+				for _, name := range pods(1, running) {
+					a.Start(name, imdgo.WithMinInstances(minimum))
+					defer a.Kill(name)
+				}
+				err := a.Node(pod(1)).Cache.WaitReady(ctxWithin(30 * time.Second))
+				if (err == nil) != (running == quorum) {
+					t.Errorf("%d of at least %d instances: WaitReady = %v", running, minimum, err)
+				}
+			})
+		}
+	}
+}
+
+func TestMinInstancesHasNoEffectOnAStaticList(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 2, imdgotest.WithManualStart())
+		c.Start("n1", imdgo.WithMinInstances(9))
+		c.Start("n2", imdgo.WithMinInstances(1))
+		c.WaitReady()
+		sessions := open[string, int](t, c.Node("n1").Cache, "m", imdgo.OnlyCopy())
+		ok(t, sessions.Set(ctx, "k", 1))
+		time.Sleep(time.Minute)
+		for _, n := range c.Nodes() {
+			if problems := n.Cache.Cluster().Problems(); len(problems) > 0 {
+				t.Errorf("%s reports %v", n.Name, problems)
+			}
+		}
+
+		c.Isolate("n2")
+		defer c.Heal()
+		time.Sleep(2 * onlyCopyStaleness)
+		wantResults(t, result(sessions.Get("k")), "1 true")
+	})
 }
 
 // A second process advertises the address of n1.

@@ -243,3 +243,23 @@ func TestOnlyCopyHitDoesNotAllocate(t *testing.T) {
 	}
 	atMost(t, "allocations", testing.AllocsPerRun(10_000, hit), 0)
 }
+
+func TestMinInstancesDecidesTheStalenessOfOnlyCopy(t *testing.T) {
+	t.Parallel()
+	for minimum, want := range map[int]string{2: "1 true", 3: "0 false"} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newAutoscaled(t)
+			a.list(3)
+			for _, name := range pods(1, 3) {
+				a.Start(name, imdgo.WithMinInstances(minimum))
+			}
+			a.WaitReady()
+			sessions := open[string, int](t, a.Node(pod(1)).Cache, "m", imdgo.OnlyCopy())
+			ok(t, sessions.Set(ctx, "k", 1))
+			a.Isolate(pod(1))
+			defer a.Heal()
+			time.Sleep(onlyCopyStaleness + time.Nanosecond)
+			wantResults(t, result(sessions.Get("k")), want)
+		})
+	}
+}

@@ -155,9 +155,8 @@ func TestConflictLastsAsLongAsItsCause(t *testing.T) {
 		problem string
 		option  imdgo.Option
 	}{
-		"other seeds":            {"config_mismatch", imdgo.WithMembers("n1", "n2", "n3", "n4")},
-		"other bootstrap quorum": {"config_mismatch", imdgo.WithBootstrapQuorum(3)},
-		"other service":          {"foreign_cluster", imdgo.WithMembers("n3", "n8", "n9")},
+		"other seeds":   {"config_mismatch", imdgo.WithMembers("n1", "n2", "n3", "n4")},
+		"other service": {"foreign_cluster", imdgo.WithMembers("n3", "n8", "n9")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -171,6 +170,20 @@ func TestConflictLastsAsLongAsItsCause(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestConflictingMinimumLastsAsLongAsItsCause(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a := newAutoscaled(t)
+		a.list(3)
+		first := a.Start(pod(1))
+		a.Start(pod(2))
+		a.Start(pod(3), imdgo.WithMinInstances(5))
+		wantPersistent(t, first, "config_mismatch")
+		a.Kill(pod(3))
+		wantResolved(t, a.Cluster, 8*time.Second, "config_mismatch")
+	})
 }
 
 func TestSplitBrainResolvesWithSecondCluster(t *testing.T) {

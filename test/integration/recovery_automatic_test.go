@@ -228,7 +228,7 @@ func TestReplacementPodsJoinSurvivor(t *testing.T) {
 		dns.set("imdgo", pod(1), pod(2), pod(3))
 		c := imdgotest.NewCluster(t, 0,
 			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(2)))
+				imdgo.WithMinInstances(3)))
 		for i := range 3 {
 			c.Start(pod(i + 1))
 		}
@@ -256,7 +256,7 @@ func TestPodMissingFromDNSKeepsPromise(t *testing.T) {
 				first.set("imdgo", pod(1), pod(2), pod(3))
 				others.set("imdgo", pod(1), pod(2))
 				c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:imdgo"),
-					imdgo.WithResolver(others), imdgo.WithBootstrapQuorum(3)))
+					imdgo.WithResolver(others), imdgo.WithMinInstances(5)))
 				for _, link := range [][2]int{{1, 2}, {1, 3}, {2, 3}} {
 					c.Delay(pod(link[0]), pod(link[1]), 20*time.Millisecond)
 				}
@@ -317,8 +317,7 @@ func TestClusterRecoversFromQuorumLossBeforeFirstElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log lockedBuffer
 		c := imdgotest.NewCluster(t, 4, imdgotest.WithManualStart(),
-			imdgotest.WithCacheOptions(imdgo.WithBootstrapQuorum(4),
-				imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
+			imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil)))))
 		near, late := []string{"n1", "n2"}, []string{"n3", "n4"}
 		for i := range 4 {
 			c.Delay(near[i/2], late[i%2], 20*time.Millisecond)

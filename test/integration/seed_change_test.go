@@ -95,7 +95,7 @@ func TestJobWithPodNameExits(t *testing.T) {
 		dns := &fakeResolver{services: map[string][]string{"shop": {"node-1.shop.svc", "node-2.shop.svc",
 			"node-3.shop.svc"}}}
 		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
-			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns),
+			imdgo.WithMembers("srv:shop"), imdgo.WithMinInstances(3), imdgo.WithResolver(dns),
 			imdgo.WithDeadMemberTimeout(15*time.Second)))
 		start := func(i int, addr string) {
 			short := fmt.Sprintf("node-%d.shop", i)
@@ -132,7 +132,7 @@ func TestPodIsPromotedOnceDNSIsCorrected(t *testing.T) {
 		dns := &fakeResolver{services: map[string][]string{"shop": {"node-1.shop.svc", "node-2.shop.svc",
 			"node-3.shop.svc", "node-4.shop.svc"}}}
 		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(
-			imdgo.WithMembers("srv:shop"), imdgo.WithBootstrapQuorum(2), imdgo.WithResolver(dns)))
+			imdgo.WithMembers("srv:shop"), imdgo.WithMinInstances(3), imdgo.WithResolver(dns)))
 		for i, addr := range []string{pod(1), pod(2), pod(3), pod(5)} {
 			short := fmt.Sprintf("node-%d.shop", i+1)
 			dns.set(short, addr)

@@ -138,7 +138,7 @@ func TestDeadJobsDoNotAffectQuorumInDNSMode(t *testing.T) {
 		dns.set("shop", pod(1), pod(2), pod(3))
 		c := imdgotest.NewCluster(t, 0,
 			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(2)))
+				imdgo.WithMinInstances(3)))
 		for i := 1; i <= 3; i++ {
 			c.Start(pod(i))
 		}
@@ -167,7 +167,7 @@ func TestNewPodsJoinSurvivingJob(t *testing.T) {
 			dns.set("shop", pod(1), pod(2))
 			c := imdgotest.NewCluster(t, 0,
 				imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-					imdgo.WithBootstrapQuorum(2)))
+					imdgo.WithMinInstances(3)))
 			c.Start(pod(1))
 			c.Start(pod(2))
 			c.WaitReady()
@@ -206,7 +206,7 @@ func TestJobFindsPodsThatArePublishedLate(t *testing.T) {
 			dns.set("shop", pod(1), pod(2))
 			c := imdgotest.NewCluster(t, 0,
 				imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-					imdgo.WithBootstrapQuorum(2)))
+					imdgo.WithMinInstances(3)))
 			for _, name := range []string{pod(1), pod(2), "job"} {
 				c.Start(name)
 			}
@@ -237,7 +237,7 @@ func TestPodsAreReplacedFasterThanDNSUpdates(t *testing.T) {
 		dns.set("shop", pod(1), pod(2), pod(3))
 		c := imdgotest.NewCluster(t, 0,
 			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(2)))
+				imdgo.WithMinInstances(3)))
 		for i := 1; i <= 3; i++ {
 			c.Start(pod(i))
 		}
@@ -268,7 +268,7 @@ func TestDNSSwitchesToNewPodsInOneStep(t *testing.T) {
 		dns.set("shop", pod(1), pod(2), pod(3))
 		c := imdgotest.NewCluster(t, 0,
 			imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"), imdgo.WithResolver(dns),
-				imdgo.WithBootstrapQuorum(2)))
+				imdgo.WithMinInstances(3)))
 		for i := range 3 {
 			c.Start(pod(i + 1))
 		}

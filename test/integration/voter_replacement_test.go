@@ -32,7 +32,7 @@ type deployment struct {
 func newDeployment(t *testing.T, pods int, opts ...imdgo.Option) *deployment {
 	d := new(deployment)
 	d.Cluster = imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop-cache"),
-		imdgo.WithResolver(&d.dns), imdgo.WithBootstrapQuorum(2), imdgo.WithClusterName("shop")),
+		imdgo.WithResolver(&d.dns), imdgo.WithMinInstances(3), imdgo.WithClusterName("shop")),
 		imdgotest.WithCacheOptions(opts...))
 	for range pods {
 		d.add()

@@ -18,14 +18,14 @@ const nodeEnv = "IMDGO_TEST_NODE"
 
 // Settings are the options of a node.
 type Settings struct {
-	Bind            string
-	Advertise       string // defaults to Bind
-	Members         []string
-	BootstrapQuorum int
-	MaxVoters       int
-	DeadTimeout     time.Duration
-	DataDir         string
-	TLS             string // directory with ca.pem, node.pem and node.key; empty disables TLS
+	Bind         string
+	Advertise    string // defaults to Bind
+	Members      []string
+	MinInstances int
+	MaxVoters    int
+	DeadTimeout  time.Duration
+	DataDir      string
+	TLS          string // directory with ca.pem, node.pem and node.key; empty disables TLS
 }
 
 // Node is a cache in a child process. Its parent calls the exported methods with package net/rpc.
@@ -51,8 +51,8 @@ type Stats struct {
 func (n *Node) Start(s Settings, _ *int) (err error) {
 	opts := []imdgo.Option{imdgo.WithBindAddr(s.Bind), imdgo.WithAdvertiseAddr(s.Advertise),
 		imdgo.WithMembers(s.Members...), imdgo.WithDataDir(s.DataDir), imdgo.WithMemoryBytes(32 << 20)}
-	if s.BootstrapQuorum > 0 {
-		opts = append(opts, imdgo.WithBootstrapQuorum(s.BootstrapQuorum))
+	if s.MinInstances > 0 {
+		opts = append(opts, imdgo.WithMinInstances(s.MinInstances))
 	}
 	if s.MaxVoters > 0 {
 		opts = append(opts, imdgo.WithMaxVoters(s.MaxVoters))

@@ -105,7 +105,7 @@ func (m *Machine) reportSearch(s *survey) {
 		return
 	}
 	if m.search.survivor == "" {
-		text := m.describeSearch(s) + "; start any missing nodes, or check WithMembers and WithBootstrapQuorum"
+		text := m.describeSearch(s) + "; start any missing nodes, or check WithMembers and WithMinInstances"
 		isHealing := m.since(m.search.survivorSeen) < warningDelay
 		m.emit(Searching{Text: text, Overdue: isOverdue && !isHealing})
 		return

@@ -32,7 +32,7 @@ func newRecord(s *service) *record {
 
 // autoscaledRecord returns the record of a service in which both a network partition and DNS can cause a split brain.
 func autoscaledRecord() *record {
-	r := newRecord(&service{discovery: byDNS, bootstrapQuorumOption: 2})
+	r := newRecord(&service{discovery: byDNS, minInstances: 3})
 	r.autoscaled = true
 	return r
 }

@@ -75,7 +75,7 @@ func (p *planner) generateService(name, namespace string, first byte) {
 		minimum = oneOf(p, 1, size)
 	}
 	if s.discovery != byName {
-		s.bootstrapQuorumOption = minimum/2 + 1
+		s.minInstances = minimum
 		s.addrsChange = !s.hasStaticIPs()
 	}
 	for i := range size {
@@ -94,8 +94,8 @@ func (w *world) addService(s *service) {
 
 func (s *service) String() string {
 	text := fmt.Sprintf("%s discovers its seeds %s by %s", s.title(), namesOf(s.seeds), s.discovery)
-	if s.bootstrapQuorumOption > 0 {
-		text += fmt.Sprintf(", WithBootstrapQuorum(%d)", s.bootstrapQuorumOption)
+	if s.minInstances > 0 {
+		text += fmt.Sprintf(", WithMinInstances(%d)", s.minInstances)
 	}
 	text += fmt.Sprintf(", WithDeadMemberTimeout(%v), WithMaxVoters(%d)", s.deadTimeout, s.maxVoters)
 	if s.durable {

@@ -99,7 +99,7 @@ func TestProcessesWithDataDirectoriesChangeAddresses(t *testing.T) {
 
 func TestDataDirectoriesAtStaticIPs(t *testing.T) {
 	play(t, func(p *planner) {
-		seeds := p.addSeeds(&service{firstName: 'a', discovery: byDNS, bootstrapQuorumOption: 2, durable: true}, 2)
+		seeds := p.addSeeds(&service{firstName: 'a', discovery: byDNS, minInstances: 2, durable: true}, 2)
 		p.startAt(seeds[0], 1, seeds)
 		p.startAt(seeds[1], 2, seeds)
 		p.wait(settleTime)

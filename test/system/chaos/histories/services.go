@@ -73,11 +73,11 @@ const forever = math.MaxInt64 / 2
 // service.
 type service struct {
 	*world
-	name, namespace       string
-	discovery             discovery
-	seeds                 []*node
-	nodes                 []*node // includes those outside the seeds
-	bootstrapQuorumOption int     // the argument of WithBootstrapQuorum; 0 if it is not used
+	name, namespace string
+	discovery       discovery
+	seeds           []*node
+	nodes           []*node // includes those outside the seeds
+	minInstances    int     // the argument of WithMinInstances; 0 if it is not used
 	// durable means that the nodes have data directories. No voter may then disappear permanently without
 	// Leave: if half of them did, the cluster would wait for their data until an operator calls Recover.
 	durable     bool
@@ -208,7 +208,7 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 		opts = append(opts, imdgo.WithAdvertiseAddr(nodeAddress(addr)))
 	}
 	if n.discovery != byName {
-		opts = append(opts, imdgo.WithBootstrapQuorum(n.bootstrapQuorumOption))
+		opts = append(opts, imdgo.WithMinInstances(n.minInstances))
 	}
 	if n.discovery == byName && n.title() != n.service.name { // identical seeds cannot tell the services apart
 		opts = append(opts, imdgo.WithClusterName(n.namespace))

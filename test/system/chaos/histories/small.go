@@ -163,7 +163,7 @@ func (p *planner) raiseFirewall(s *service) bool {
 	return p.add("a firewall rejects all connections of "+n.name, func() {
 		key, wasHealthy := s.markIfHealthy(pods)
 		n.rejectConnections()
-		mayContinue := len(pods) <= 2 && s.bootstrapQuorumOption == 1
+		mayContinue := len(pods) <= 2 && s.minInstances == 1
 		if !wasHealthy || mayContinue {
 			return
 		}
