@@ -14,7 +14,7 @@ import (
 //	switch err := m.Set(ctx, key, value); {
 //	case errors.Is(err, imdgo.ErrUnknownOutcome):
 //		// The value may or may not be stored.
-//	case errors.Is(err, imdgo.ErrNoLeader), errors.Is(err, imdgo.ErrTimeout):
+//	case err != nil:
 //		// The value was not stored.
 //	}
 var (
@@ -29,7 +29,8 @@ var (
 	// found no cluster for [WithTimeout], but at least 10 s. [Cache.WaitReady] does not return it if the other
 	// instances have a leader, or reject this one.
 	ErrNoLeader = errs.ErrNoLeader
-	// ErrTimeout is returned when an operation timed out, or its context was canceled.
+	// ErrTimeout is returned when an operation timed out. If its context was canceled instead, the error matches
+	// [context.Canceled] and not ErrTimeout, though it may also match ErrNoLeader or ErrUnknownOutcome.
 	ErrTimeout = errs.ErrTimeout
 	// ErrUnknownOutcome is returned when a write was sent to a leader, but its result did not arrive
 	// in time, or before the quorum was lost. The write may have been applied, may be applied later,

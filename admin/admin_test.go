@@ -332,6 +332,37 @@ func TestProbesDuringOutages(t *testing.T) {
 	})
 }
 
+// A client that disconnects causes no server error, and the change that it has requested may still complete.
+func TestCanceledRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := imdgotest.NewCluster(t, 3)
+		cache := cluster.Followers()[0].Cache
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		for _, test := range []struct {
+			method, path, body, applied string
+			status                      int
+		}{
+			{"PUT", "/v1/maps/~default/entries/k", "1", "no", http.StatusServiceUnavailable},
+			{"POST", "/v1/members/~any:transfer", "", "unknown", http.StatusGatewayTimeout},
+		} {
+			r := httptest.NewRequestWithContext(canceled, test.method, test.path, strings.NewReader(test.body))
+			w := httptest.NewRecorder()
+			Handler(cache).ServeHTTP(w, r)
+			var p problem
+			check(t, json.Unmarshal(w.Body.Bytes(), &p))
+			if w.Code != test.status || p.Type != "imdgo:timeout" || p.Applied != test.applied {
+				t.Errorf("%s %s: status %d: %s", test.method, test.path, w.Code, w.Body)
+			}
+		}
+		events, _, _ := manage.Of(cache).Events(0)
+		isAudit := func(e monitor.Event) bool { return e.Name == "leadership_transferred" }
+		if !slices.ContainsFunc(events, isAudit) {
+			t.Errorf("the transfer is not among the events: %v", events)
+		}
+	})
+}
+
 func TestPartitionsAreShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := imdgotest.NewCluster(t, 2)

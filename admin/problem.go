@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
 )
 
@@ -57,6 +58,7 @@ var errorStatuses = []struct {
 	{imdgo.ErrNotFound, http.StatusNotFound, "not-found"},
 	{imdgo.ErrNoLeader, http.StatusServiceUnavailable, "no-leader"},
 	{imdgo.ErrTimeout, http.StatusServiceUnavailable, "timeout"},
+	{errs.ErrCanceled, http.StatusServiceUnavailable, "timeout"}, // the client has gone, which is no server error
 	{imdgo.ErrAborted, http.StatusConflict, "aborted"},
 	{imdgo.ErrRejected, http.StatusConflict, "rejected"},
 	{imdgo.ErrClosed, http.StatusServiceUnavailable, "closed"},

@@ -31,6 +31,9 @@ var (
 	ErrDeleteEntry    = errors.New("imdgo: entry deletion requested")
 )
 
+// ErrCanceled takes the place of ErrTimeout if the caller has canceled its context.
+var ErrCanceled = fmt.Errorf("imdgo: %w", context.Canceled)
+
 // ErrClientMode is returned for a call that only a member can serve.
 var ErrClientMode = fmt.Errorf("imdgo: %w in client mode", errors.ErrUnsupported)
 
@@ -75,7 +78,7 @@ func Wrap(operation, mapName string, err error) error {
 func WithContext(ctx context.Context, err error) error { return WithCause(err, ctx.Err()) }
 
 // WithCause returns an error that wraps err and cause, the reason why a caller stopped waiting, which may be nil.
-// If err is [ErrTimeout], the text mentions a timeout only if there was one.
+// A cancellation is not a timeout, so it turns [ErrTimeout] into [ErrCanceled].
 func WithCause(err, cause error) error {
 	switch {
 	case cause == nil:
@@ -83,16 +86,13 @@ func WithCause(err, cause error) error {
 	case errors.Is(cause, guard.ErrBadContext) && !errors.Is(err, ErrUnknownOutcome):
 		return Invalidf("%w", cause)
 	case err == ErrTimeout && errors.Is(cause, context.Canceled):
-		return canceledError{cause}
+		return ErrCanceled
 	}
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-// canceledError is the [ErrTimeout] of a caller whose context was canceled.
-type canceledError struct{ cause error }
-
-func (e canceledError) Error() string   { return "imdgo: " + e.cause.Error() }
-func (e canceledError) Unwrap() []error { return []error{ErrTimeout, e.cause} }
+// IsInterrupted reports whether err is [ErrTimeout] or [ErrCanceled].
+func IsInterrupted(err error) bool { return errors.Is(err, ErrTimeout) || errors.Is(err, ErrCanceled) }
 
 // Catch recovers a panic, stops the node by calling fail, and reports the panic in *err as
 // [ErrClosed]. It is for functions that run on a caller's goroutine, and must be deferred directly.
@@ -119,7 +119,7 @@ func NotSent(err error) error {
 	case errors.Is(err, ErrQuorumLost):
 		return fmt.Errorf("%w: %w", ErrNoLeader, ErrQuorumLost)
 	case errors.Is(err, context.Canceled):
-		return WithCause(ErrTimeout, context.Canceled)
+		return ErrCanceled
 	}
 	return fmt.Errorf("%w: %v", ErrTimeout, err)
 }

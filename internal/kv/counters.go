@@ -2,6 +2,7 @@ package kv
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"math"
 	"slices"
@@ -119,7 +120,13 @@ const (
 	numFailureReasons = iota
 )
 
-func (s *CounterSet) countFailure(err error) { s.Failed[failureOf(err)].Add(1) }
+// countFailure counts a failed write, unless the only reason is that its caller has canceled it.
+func (s *CounterSet) countFailure(err error) {
+	reason := failureOf(err)
+	if reason != FailedOther || !errors.Is(err, context.Canceled) {
+		s.Failed[reason].Add(1)
+	}
+}
 
 func failureOf(err error) FailureReason {
 	sentinels := []error{errs.ErrNoLeader, errs.ErrTimeout, errs.ErrUnknownOutcome, errs.ErrFull, errs.ErrTooLarge,

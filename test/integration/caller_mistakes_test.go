@@ -123,7 +123,7 @@ var mistakeSpecs = []spec{
 				}
 			}
 		}
-		wantErr(t, m.Set(canceled, "k", 1), imdgo.ErrTimeout, context.Canceled)
+		wantCanceled(t, m.Set(canceled, "k", 1))
 	}},
 	{"a nil pointer as an error fails only its call", func(t *testing.T, s *fixture) {
 		m := openOn[int](t, s, "n1", imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Second))

@@ -93,6 +93,14 @@ func wantErr(t testing.TB, err error, targets ...error) {
 	}
 }
 
+// wantCanceled checks that err reports a cancellation, and not a timeout.
+func wantCanceled(t testing.TB, err error) {
+	t.Helper()
+	if !errors.Is(err, context.Canceled) || errors.Is(err, imdgo.ErrTimeout) {
+		t.Errorf("got error %v, want context.Canceled, and not ErrTimeout", err)
+	}
+}
+
 // eventually waits until a condition holds. It fails the test after 10 s.
 func eventually(t testing.TB, condition string, holds func() bool) {
 	t.Helper()

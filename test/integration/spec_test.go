@@ -315,7 +315,9 @@ var errorSpecs = []spec{
 		ok(t, m.Set(ctx, "there", "v"))
 		canceled, cancel := context.WithCancel(ctx)
 		cancel()
-		wantErrors(t, callAllMethods(canceled, m, "k"), "", imdgo.ErrTimeout, context.Canceled)
+		for _, err := range callAllMethods(canceled, m, "k") {
+			wantCanceled(t, err)
+		}
 		if _, err := m.GetEntry(ctx, "there"); err != nil {
 			t.Errorf("Clear with a canceled context was applied: %v", err)
 		}

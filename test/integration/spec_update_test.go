@@ -226,7 +226,7 @@ var updateSpecs = []spec{
 				return n + 1, nil
 			})
 		})
-		wantErr(t, errs[0], imdgo.ErrTimeout, context.Canceled)
+		wantCanceled(t, errs[0])
 		wantResults(t, result(errs[1]), result(nil), readLatest(m, "k"), "1")
 	}},
 	{"Update waits for its running change", func(t *testing.T, s *fixture) {
