@@ -22,9 +22,10 @@ const DefaultPort = discovery.DefaultPort
 
 // WithMembers lists the addresses of the instances that form the cluster, as host or host:port. Pass the same
 // list to all instances, which can then start in any order. The default port is 6701. Without members, the
-// cache is local.
+// cache is local. An argument may hold several addresses, separated by commas.
 //
 //	imdgo.WithMembers("app1", "app2", "app3:7000")
+//	imdgo.WithMembers(os.Getenv("CACHE_MEMBERS")) // "app1,app2,app3" in production, and empty on a laptop
 //
 // Each instance finds its own address in the list. Behind NAT, pass that address to [WithAdvertiseAddr], and a local
 // one to [WithBindAddr]. To change the list of a running cluster, change one address per deployment; see
@@ -34,7 +35,8 @@ const DefaultPort = discovery.DefaultPort
 // "dns:host:port" stands for every IP address of host, as with a headless service. "srv:name" stands for
 // every target of an SRV record. The names need not resolve when New is called.
 func WithMembers(addrs ...string) Option {
-	list, err := discovery.ParseList(addrs)
+	joined := strings.Join(addrs, ",")
+	list, err := discovery.ParseList(strings.Split(joined, ","))
 	return option(func(s *config.Config) error {
 		if err != nil {
 			return errs.Invalidf("%w", err)

@@ -7,7 +7,6 @@ import (
 	"log"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/inelpandzic/imdgo"
 )
@@ -17,7 +16,7 @@ import (
 // secret.
 func ExampleWithSecret() {
 	cache, err := imdgo.New(
-		imdgo.WithMembers(strings.Split(os.Getenv("CACHE_MEMBERS"), ",")...),
+		imdgo.WithMembers(os.Getenv("CACHE_MEMBERS")),
 		imdgo.WithSecret(os.Getenv("CACHE_SECRET")))
 	if err != nil {
 		log.Fatal(err)

@@ -236,7 +236,7 @@ func TestEmptyStringOptionsAreIgnored(t *testing.T) {
 	run, wait := concurrentSubtests(t)
 	defer wait()
 	fromEnv := func(members string) []imdgo.Option {
-		return []imdgo.Option{imdgo.WithMembers(strings.Split(members, ",")...), imdgo.WithBindAddr(""),
+		return []imdgo.Option{imdgo.WithMembers(members), imdgo.WithBindAddr(""),
 			imdgo.WithAdvertiseAddr(""), imdgo.WithDataDir(""), imdgo.WithClusterName("")}
 	}
 	run("alone", func(t *testing.T) {
@@ -263,7 +263,7 @@ func TestEmptyListOfMembersIsLogged(t *testing.T) {
 	}{
 		{"no list", nil, 0},
 		{"no list in a config", []imdgo.Option{&imdgo.Config{}}, 0},
-		{"empty variable", []imdgo.Option{imdgo.WithMembers(strings.Split("", ",")...)}, 1},
+		{"empty variable", []imdgo.Option{imdgo.WithMembers("")}, 1},
 		{"empty variable in a config", []imdgo.Option{&imdgo.Config{Members: []string{""}}}, 1},
 		{"empty variable and a bind address", []imdgo.Option{imdgo.WithMembers(""), imdgo.WithBindAddr("127.0.0.1:0")},
 			1},
@@ -688,7 +688,7 @@ func TestMembersAndSecretFromTheEnvironment(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			cache, err := imdgo.New(
-				imdgo.WithMembers(strings.Split(test.members, ",")...),
+				imdgo.WithMembers(test.members),
 				imdgo.WithSecret(test.secret, test.old))
 			if test.err != "" {
 				if !errors.Is(err, imdgo.ErrInvalid) || !strings.Contains(err.Error(), test.err) {

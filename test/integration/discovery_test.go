@@ -416,6 +416,20 @@ func TestClusterFormsWithAMajorityOfTheMinimum(t *testing.T) {
 	}
 }
 
+func TestSameOptionsRunInProductionAndOnALaptop(t *testing.T) {
+	t.Parallel()
+	options := func(members, secret string) []imdgo.Option {
+		return []imdgo.Option{imdgo.WithMembers(members), imdgo.WithSecret(secret), imdgo.WithMinInstances(9)}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		ok(t, newSingleNode(t, options("", "")...).Set("k", 1))
+
+		production := options("n1, n2:6701,n3,", "the secret of the tests, which protects nothing")
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(production...))
+		wantResults(t, result(countClusters(t, c.Nodes())), "1")
+	})
+}
+
 func TestMinInstancesHasNoEffectOnAStaticList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

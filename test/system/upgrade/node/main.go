@@ -23,7 +23,7 @@ func main() {
 	members := flag.String("members", "", "")
 	dir := flag.String("dir", "", "")
 	flag.Parse()
-	cache, err := imdgo.New(imdgo.WithBindAddr(*addr), imdgo.WithMembers(strings.Split(*members, ",")...),
+	cache, err := imdgo.New(imdgo.WithBindAddr(*addr), imdgo.WithMembers(*members),
 		imdgo.WithInsecure(), imdgo.WithMemoryBytes(64<<20), imdgo.WithDataDir(*dir), imdgo.WithTimeout(10*time.Second),
 		imdgo.WithLogger(slog.New(slog.NewTextHandler(os.Stderr, nil))))
 	if err != nil {
