@@ -140,9 +140,9 @@ func (c *cli) del(keys []string) (result error) {
 	return c.finishWrite(result)
 }
 
-// invalidate removes entries by tag. A pending invalidation is not reported as a success, because it is
+// invalidateTags removes entries by tag. A pending invalidation is not reported as a success, because it is
 // lost if the member crashes.
-func (c *cli) invalidate(tags []string) error {
+func (c *cli) invalidateTags(tags []string) error {
 	if c.mapName != "" {
 		return usageError{errors.New("-m is not supported, because tags apply to all maps")}
 	}
@@ -164,8 +164,8 @@ func (c *cli) invalidate(tags []string) error {
 		mayBePending: true,
 	}, &outcome)
 	if err == nil && outcome.Applied == "pending" {
-		c.stderr.printf("imdgo invalidate: invalidation is still pending: %s keeps retrying it, and other members may "+
-			"serve the entries until then; it is safe to run this command again\n", c.addr)
+		c.stderr.printf("imdgo invalidate-tags: invalidation is still pending: %s keeps retrying it, and other "+
+			"members may serve the entries until then; it is safe to run this command again\n", c.addr)
 		return exitError(exitUnknownOutcome)
 	}
 	return c.finishWrite(err)

@@ -136,12 +136,13 @@ func TestInvalidate(t *testing.T) {
 	m, err := imdgo.OpenMap[string, int](c, "pages", tagWithKey)
 	check(t, err)
 	check(t, m.SetMany(t.Context(), map[string]int{"product/7": 1, "\xff": 1, "a\nb": 1, "kept": 1}))
-	wantOutput(t, "invalidate", exitUsage, "", "missing argument: TAG")
-	wantOutput(t, "invalidate -m pages kept", exitUsage, "", "all maps")
-	if code, _, _ := command(t, "", "invalidate", "kept", ""); code != exitUsage { // an unset shell variable
+	wantOutput(t, "invalidate kept", exitUsage, "", "del for keys, or invalidate-tags for tags")
+	wantOutput(t, "invalidate-tags", exitUsage, "", "missing argument: TAG")
+	wantOutput(t, "invalidate-tags -m pages kept", exitUsage, "", "all maps")
+	if code, _, _ := command(t, "", "invalidate-tags", "kept", ""); code != exitUsage { // an unset shell variable
 		t.Errorf("empty tag: exit code %d, want %d", code, exitUsage)
 	}
-	wantOutput(t, "invalidate product/7 \xff escaped:a%0Ab unused", exitOK, "", "")
+	wantOutput(t, "invalidate-tags product/7 \xff escaped:a%0Ab unused", exitOK, "", "")
 	if _, found := m.Get("kept"); !found || m.Len() != 1 {
 		t.Errorf("%d entries remain, want only %q", m.Len(), "kept")
 	}
@@ -150,7 +151,7 @@ func TestInvalidate(t *testing.T) {
 func TestInvalidateReportsPendingRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, api := startCluster(t, loseQuorum)
-		code, out := runAgainst(t, api, "invalidate product/7")
+		code, out := runAgainst(t, api, "invalidate-tags product/7")
 		if code != exitUnknownOutcome || !strings.Contains(out, "still pending") {
 			t.Errorf("got exit code %d and output %q, want 5 and a pending invalidation", code, out)
 		}

@@ -50,7 +50,7 @@ var invocations = []invocation{
 	{line: "set user/42 Bob", applied: func(c *imdgo.Cache) bool { v, _ := c.Get("user/42"); return v == "Bob" }},
 	{line: "set new 1 -if-absent", applied: func(c *imdgo.Cache) bool { _, ok := c.Get("new"); return ok }},
 	{line: "del user/42", applied: func(c *imdgo.Cache) bool { _, ok := c.Get("user/42"); return !ok }},
-	{line: "invalidate product/7", prepare: func(c *imdgotest.Cluster) {
+	{line: "invalidate-tags product/7", prepare: func(c *imdgotest.Cluster) {
 		m, _ := imdgo.OpenMap[string, int](c.Node("n1").Cache, "m", tagWithKey)
 		_ = m.Set(context.Background(), "product/7", 1)
 	}, applied: func(c *imdgo.Cache) bool { return c.Stats().Entries == 1 }},
