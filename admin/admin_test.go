@@ -57,7 +57,7 @@ func newShop(t *testing.T) *imdgo.Cache {
 }
 
 func TestEntryLifecycle(t *testing.T) {
-	c := newClient(t, Handler(newShop(t)))
+	c := newClient(t, Handler(newShop(t), WithoutAuth()))
 	header, body := c.do("GET /v1/maps/products/entries/3", "", 200)
 	if body != `{"Name":"p3","Stock":3,"Since":"1970-01-01T00:00:00Z"}` || header.Get("ETag") == "" ||
 		header.Get(ttlHeader) == "" {
@@ -95,7 +95,7 @@ func TestEntryLifecycle(t *testing.T) {
 
 // JSON does not identify Go types, and guessing them would be slow or wrong.
 func TestOnlyProgramsWriteStructuredValues(t *testing.T) {
-	c := newClient(t, Handler(newShop(t)))
+	c := newClient(t, Handler(newShop(t), WithoutAuth()))
 	const advice = "delete the entry, and let your program load it again"
 	for _, value := range []string{`{"Name":"new"}`, "[" + strings.Repeat("null,", maxValueBody/5-1) + "0]", "null"} {
 		if _, body := c.do("PUT /v1/maps/products/entries/3", value, 400); !strings.Contains(body, advice) {
@@ -112,7 +112,7 @@ func TestOnlyProgramsWriteStructuredValues(t *testing.T) {
 
 func TestAnyKeyWorksInPath(t *testing.T) {
 	cache := newShop(t)
-	c := newClient(t, Handler(cache))
+	c := newClient(t, Handler(cache, WithoutAuth()))
 	for _, key := range []string{"a/b", "..", ".", "a b%20c", "ü", "x:expire", "a?b#c", "//", "~"} {
 		path := strings.ReplaceAll(url.PathEscape(key), ".", "%2E")
 		c.do("PUT /v1/maps/~default/entries/"+path, `1`, 204)
@@ -144,7 +144,7 @@ func cacheMap(t *testing.T, c *imdgo.Cache, name string) *imdgo.Map[string, stri
 }
 
 func TestPaginationCoversAllEntries(t *testing.T) {
-	c := newClient(t, Handler(newShop(t)))
+	c := newClient(t, Handler(newShop(t), WithoutAuth()))
 	var keys []string
 	for cursor, done := "", false; !done; {
 		var page struct {
@@ -166,7 +166,7 @@ func TestPaginationCoversAllEntries(t *testing.T) {
 }
 
 func TestInvalidRequestsAreQuoted(t *testing.T) {
-	c := newClient(t, Handler(newShop(t)))
+	c := newClient(t, Handler(newShop(t), WithoutAuth()))
 	for request, quoted := range map[string]string{
 		"GET /v1/status?verbose=1":                           "verbose",
 		"GET /v1/maps/products/entries?limit=many":           "many",
@@ -214,7 +214,7 @@ func TestInvalidRequestsAreQuoted(t *testing.T) {
 
 func TestMapOptionsAndClear(t *testing.T) {
 	cache := newShop(t)
-	c := newClient(t, Handler(cache))
+	c := newClient(t, Handler(cache, WithoutAuth()))
 	var all struct{ Maps []openapi.Map }
 	c.get("/v1/maps", &all)
 	if m := all.Maps[1]; m.Name != "products" || m.TTL != 3600_000 || m.MaxEntries != 1000 || m.Policy != "S3FIFO" ||
@@ -256,7 +256,7 @@ func TestLimitIsRemovedOn32Bits(t *testing.T) {
 func TestMemberOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := imdgotest.NewCluster(t, 3)
-		c := newClient(t, Handler(cluster.Followers()[0].Cache))
+		c := newClient(t, Handler(cluster.Followers()[0].Cache, WithoutAuth()))
 		other := cluster.Followers()[1]
 		id := url.PathEscape(other.Cache.Stats().NodeID)
 		c.do("POST /v1/members/"+id+":transfer", "", 204)
@@ -292,7 +292,7 @@ func TestWriteProbePassesWhileVoterIsReplaced(t *testing.T) {
 		for _, m := range cluster.Leader().Cache.Cluster().Members() {
 			names[m.Role] = strings.TrimSuffix(m.Address, ":6701")
 		}
-		c := newClient(t, Handler(cluster.Node(names[monitor.RoleNonVoter]).Cache))
+		c := newClient(t, Handler(cluster.Node(names[monitor.RoleNonVoter]).Cache, WithoutAuth()))
 		cluster.Kill(names[monitor.RoleFollower])
 		start := time.Now()
 		c.do("GET /readyz/writes", "", 200)
@@ -306,7 +306,7 @@ func TestProbesDuringOutages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := imdgotest.NewCluster(t, 3)
 		n1 := cluster.Node("n1")
-		c := newClient(t, Handler(n1.Cache))
+		c := newClient(t, Handler(n1.Cache, WithoutAuth()))
 		for _, path := range []string{"/livez", "/startupz", "/readyz", "/readyz/writes"} {
 			c.do("GET "+path, "", 200)
 		}
@@ -322,7 +322,7 @@ func TestProbesDuringOutages(t *testing.T) {
 			t.Error(body)
 		}
 		cluster.Kill("n1")
-		c = newClient(t, Handler(cluster.Start("n1").Cache)) // still isolated, so it cannot join
+		c = newClient(t, Handler(cluster.Start("n1").Cache, WithoutAuth())) // still isolated, so it cannot join
 		c.do("GET /readyz", "", 503)
 		c.do("GET /livez", "", 200)
 		cluster.Stop("n1")
@@ -340,15 +340,15 @@ func TestCanceledRequests(t *testing.T) {
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
 		for _, test := range []struct {
-			method, path, body, applied string
-			status                      int
+			method, path, applied string
+			status                int
 		}{
-			{"PUT", "/v1/maps/~default/entries/k", "1", "no", http.StatusServiceUnavailable},
-			{"POST", "/v1/members/~any:transfer", "", "unknown", http.StatusGatewayTimeout},
+			{"DELETE", "/v1/maps/~default/entries", "no", http.StatusServiceUnavailable},
+			{"POST", "/v1/members/~any:transfer", "unknown", http.StatusGatewayTimeout},
 		} {
-			r := httptest.NewRequestWithContext(canceled, test.method, test.path, strings.NewReader(test.body))
+			r := httptest.NewRequestWithContext(canceled, test.method, test.path, nil)
 			w := httptest.NewRecorder()
-			Handler(cache).ServeHTTP(w, r)
+			Handler(cache, WithoutAuth()).ServeHTTP(w, r)
 			var p problem
 			check(t, json.Unmarshal(w.Body.Bytes(), &p))
 			if w.Code != test.status || p.Type != "imdgo:timeout" || p.Applied != test.applied {
@@ -371,7 +371,7 @@ func TestPartitionsAreShown(t *testing.T) {
 		check(t, m.Set(t.Context(), "k", 1))
 		cluster.WaitReady()
 		time.Sleep(3 * time.Second)
-		c := newClient(t, Handler(cluster.Node("n2").Cache))
+		c := newClient(t, Handler(cluster.Node("n2").Cache, WithoutAuth()))
 		var all struct{ Partitions []openapi.Partition }
 		if c.get("/v1/partitions", &all); len(all.Partitions) != 8 || len(all.Partitions[3].Replicas) != 2 {
 			t.Errorf("got %+v, want 8 partitions with 2 replicas each", all)
@@ -389,7 +389,7 @@ func TestSeriesEventsAndHashes(t *testing.T) {
 			check(t, cache.Set("k", 1))
 			time.Sleep(time.Second)
 		}
-		c := newClient(t, Handler(cache))
+		c := newClient(t, Handler(cache, WithoutAuth()))
 		c.do("GET /v1/state-hash", "", 200)
 		c.do("GET /v1/problems", "", 200)
 		c.do("GET /v1/openapi.json", "", 200)
@@ -415,6 +415,45 @@ func TestSeriesEventsAndHashes(t *testing.T) {
 func writeTokens(t *testing.T, file, text string) {
 	t.Helper()
 	check(t, os.WriteFile(file, []byte(text), 0o600))
+}
+
+func TestHandlerWithoutAuthenticationServesOnlyProbes(t *testing.T) {
+	cache := newShop(t)
+	check(t, cache.WaitReady(t.Context()))
+	wildcards := strings.NewReplacer("{map}", "~default", "{key}", "greeting", "{$}", "", "{", "", "...}", "", "}", "")
+	for _, opts := range [][]Option{nil, {ReadOnly(), HideValues(), WithHosts("localhost")}} {
+		h := newHandler(cache, opts)
+		c := newClient(t, http.HandlerFunc(h.ServeHTTP))
+		var served []string
+		for _, rt := range slices.Concat(h.routes(), h.consoleRoutes()) {
+			if rt.isProbe {
+				c.do(rt.pattern, "", 200)
+				served = append(served, rt.pattern)
+				continue
+			}
+			_, body := c.do(wildcards.Replace(rt.pattern), `"forged"`, 403)
+			if !strings.Contains(body, "WithTokenFile") || !strings.Contains(body, "WithoutAuth") {
+				t.Errorf("%s: the response does not name both options: %s", rt.pattern, body)
+			}
+		}
+		want := []string{"GET /livez", "GET /startupz", "GET /readyz", "GET /readyz/writes"}
+		if !slices.Equal(served, want) {
+			t.Errorf("the handler serves %q, want %q", served, want)
+		}
+	}
+	if got, _ := cache.Get("greeting"); got != "hello" {
+		t.Errorf("a caller without a token has changed the entry to %v", got)
+	}
+}
+
+func TestWithoutAuthHasNoEffectBesideTokens(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "tokens")
+	writeTokens(t, file, "read:reader-token-001")
+	for _, opts := range [][]Option{{WithoutAuth(), WithTokenFile(file)}, {WithTokenFile(file), WithoutAuth()}} {
+		c := newClient(t, Handler(newShop(t), opts...))
+		c.do("GET /metrics", "", 401)
+		c.with("Authorization", "Bearer reader-token-001").do("PUT /v1/maps/~default/entries/k", "1", 403)
+	}
 }
 
 func TestTokenRoles(t *testing.T) {
@@ -479,7 +518,7 @@ func TestInvalidTokensAreRateLimited(t *testing.T) {
 }
 
 func TestReadOnlyAndHiddenValues(t *testing.T) {
-	c := newClient(t, Handler(newShop(t), ReadOnly(), HideValues()))
+	c := newClient(t, Handler(newShop(t), ReadOnly(), HideValues(), WithoutAuth()))
 	c.do("DELETE /v1/maps/products/entries/1", "", 403)
 	c.do("PUT /v1/maps/products/entries/1", "{}", 403)
 	c.do("GET /v1/maps/products/entries/1", "", 403)
@@ -511,7 +550,7 @@ func TestFaultyRequestContextDoesNotStopTheCache(t *testing.T) {
 		"http://localhost/v1/maps/~default/entries/greeting", nil)
 	r.RemoteAddr = "127.0.0.1:1"
 	w := httptest.NewRecorder()
-	Handler(cache).ServeHTTP(w, r)
+	Handler(cache, WithoutAuth()).ServeHTTP(w, r)
 	if w.Code != http.StatusNoContent {
 		t.Errorf("got status %d, want 204: %s", w.Code, w.Body)
 	}

@@ -21,7 +21,7 @@ import (
 
 func TestDeletingAMissingKeyDiscardsItsLoad(t *testing.T) {
 	cache := newShop(t)
-	c := newClient(t, Handler(cache))
+	c := newClient(t, Handler(cache, WithoutAuth()))
 	m, err := imdgo.OpenMap[string, any](cache, "")
 	check(t, err)
 	_, err = m.GetOrLoad(t.Context(), "k", func(context.Context, string) (any, error) {
@@ -37,7 +37,7 @@ func TestDeletingAMissingKeyDiscardsItsLoad(t *testing.T) {
 func TestAnyKeyWorksInBody(t *testing.T) {
 	testtier.Standard(t)
 	cache := newShop(t)
-	c, encode := newClient(t, Handler(cache)), base64.RawURLEncoding.EncodeToString
+	c, encode := newClient(t, Handler(cache, WithoutAuth())), base64.RawURLEncoding.EncodeToString
 	const name = "../a//\n\xff"
 	m, path := cacheMap(t, cache, name), "/v1/maps/~64-"+encode([]byte(openapi.Escape(name)))
 	for _, key := range []string{"", "user/42", "..", "//", "%2F?#", "a\nb", "\xff", "escaped:%FF",
@@ -80,7 +80,7 @@ func TestStructKeys(t *testing.T) {
 	m, err := imdgo.OpenPartitionedMap[key, string](cache, "pairs")
 	check(t, err)
 	check(t, m.Set(t.Context(), key{"a", 1<<53 + 1}, "v"))
-	c := newClient(t, Handler(cache))
+	c := newClient(t, Handler(cache, WithoutAuth()))
 	const path = "/v1/maps/pairs/entries"
 	c.do("PUT "+path+"/%5B%22b%22,-1%5D", `"w"`, 204)
 	if got, err := m.Get(t.Context(), key{"b", -1}); got != "w" {
@@ -100,7 +100,7 @@ func TestStructKeys(t *testing.T) {
 
 func TestInvalidCallsChangeNothing(t *testing.T) {
 	cache := newShop(t)
-	c := newClient(t, Handler(cache))
+	c := newClient(t, Handler(cache, WithoutAuth()))
 	_, before := cache.StateHash()
 	for _, text := range []string{
 		`set {"value":1}`, `set {"key":"k"}`, `set {"key":"k","key_escaped":"k","value":1}`,
@@ -125,12 +125,12 @@ func TestReadersMayPost(t *testing.T) {
 	writeTokens(t, file, "read:reader-token-001")
 	const path = "POST /v1/maps/products/entries:"
 	for _, option := range []Option{WithTokenFile(file), ReadOnly()} {
-		c := newClient(t, Handler(newShop(t), option)).with("Authorization", "Bearer reader-token-001")
+		c := newClient(t, Handler(newShop(t), option, WithoutAuth())).with("Authorization", "Bearer reader-token-001")
 		for action, status := range map[string]int{"get": 200, "list": 200, "set": 403, "delete": 403, "expire": 403} {
 			c.do(path+action, `{"key":"1"}`, status)
 		}
 	}
-	c := newClient(t, Handler(newShop(t), HideValues()))
+	c := newClient(t, Handler(newShop(t), HideValues(), WithoutAuth()))
 	for form, status := range map[string]int{"json": 403, "stored": 403, "none": 200} {
 		_, one := c.do(path+"get", `{"key":"1","format":"`+form+`"}`, status)
 		_, all := c.do(path+"list", `{"format":"`+form+`"}`, 200)
@@ -142,7 +142,7 @@ func TestReadersMayPost(t *testing.T) {
 
 func TestHeadOfEventStreamReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newClient(t, Handler(newShop(t))).with("Accept", eventStream)
+		c := newClient(t, Handler(newShop(t), WithoutAuth())).with("Accept", eventStream)
 		start := time.Now()
 		if _, body := c.do("HEAD /v1/events", "", 200); body != "" || time.Since(start) > 0 {
 			t.Errorf("HEAD returned after %v with body %.100s, want an immediate empty response", time.Since(start),

@@ -53,6 +53,7 @@ type Option func(*options)
 
 type options struct {
 	tokens          *tokenFile // nil without WithTokenFile
+	withoutAuth     bool       // without tokens, every caller is an administrator
 	readOnly        bool
 	hideValues      bool
 	verifiesClients bool     // the server verifies client certificates
@@ -82,6 +83,10 @@ func HideValues() Option { return func(o *options) { o.hideValues = true } }
 // logs an error that names the file.
 func WithTokenFile(file string) Option { return func(o *options) { o.tokens = &tokenFile{path: file} } }
 
+// WithoutAuth makes every caller of a [Handler] an administrator, who can read and modify all entries. Use it only if
+// your own authentication wraps the handler. It has no effect beside [WithTokenFile], or on [Serve] and [ServeTLS].
+func WithoutAuth() Option { return func(o *options) { o.withoutAuth = true } }
+
 // WithHosts lists the host names, such as "ops.example.org", under which a reverse proxy on the
 // same machine exposes the API.
 //
@@ -96,9 +101,9 @@ func WithHosts(names ...string) Option {
 	return func(o *options) { o.hosts = append(o.hosts, names...) }
 }
 
-// Handler returns an HTTP handler that serves the management API of c. The handler does not
-// authenticate clients unless [WithTokenFile] is given. Use [http.StripPrefix] to mount it below a
-// path prefix.
+// Handler returns an HTTP handler that serves the management API of c. Without [WithTokenFile] or
+// [WithoutAuth], it serves only the probes, and responds to all other endpoints, even /metrics, with
+// status 403. Use [http.StripPrefix] to mount it below a path prefix.
 //
 // The handler rejects API requests that a browser sends on behalf of another website. If it runs
 // behind a reverse proxy on the same machine, pass [WithHosts].
@@ -240,6 +245,7 @@ type route struct {
 	query   []string // the allowed query parameters
 	weight  int64    // the estimated maximum size of a large response, in bytes
 	maxBody int64    // in bytes; default maxSmallBody
+	isProbe bool
 	// timeout bounds the request. The default is callTimeout.
 	timeout time.Duration
 }
@@ -301,6 +307,15 @@ func (h *handler) serve(rt route) http.Handler {
 
 // check authorizes a request and validates its query.
 func (h *handler) check(rt route, r *request) (err error) {
+	servesOnlyProbes := h.tokens == nil && !h.withoutAuth
+	if servesOnlyProbes && !rt.isProbe {
+		return problem{
+			Status: http.StatusForbidden,
+			Type:   "imdgo:forbidden",
+			Detail: "this handler serves only the probes: pass WithTokenFile to admin.Handler, or WithoutAuth if " +
+				"your own authentication wraps it",
+		}
+	}
 	if rt.role > anonymous {
 		if err := h.checkOrigin(r); err != nil {
 			return err

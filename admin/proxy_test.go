@@ -40,7 +40,7 @@ func TestThroughNginx(t *testing.T) {
 		name := runtime.FuncForPC(reflect.ValueOf(test).Pointer()).Name()
 		t.Run(name[strings.LastIndexByte(name, '.')+1:], test)
 	}
-	header, _ := newClient(t, Handler(newShop(t))).do("GET /v1/maps/products/entries/1", "", 200)
+	header, _ := newClient(t, Handler(newShop(t), WithoutAuth())).do("GET /v1/maps/products/entries/1", "", 200)
 	if !strings.HasPrefix(header.Get("ETag"), "W/") {
 		t.Errorf("nginx has not compressed the response: %v", header)
 	}
@@ -94,7 +94,7 @@ func relay(w http.ResponseWriter, resp *http.Response) {
 }
 
 func TestWeakETagsAreAccepted(t *testing.T) {
-	c := newClient(t, Handler(newShop(t)))
+	c := newClient(t, Handler(newShop(t), WithoutAuth()))
 	header, _ := c.do("GET /v1/maps/products/entries/1", "", 200)
 	weak := "W/" + strings.TrimPrefix(header.Get("ETag"), "W/")
 	c.with("If-None-Match", weak).do("GET /v1/maps/products/entries/1", "", 304)
@@ -103,7 +103,7 @@ func TestWeakETagsAreAccepted(t *testing.T) {
 }
 
 func TestProxyMayReplaceTheHost(t *testing.T) {
-	c := newClient(t, Handler(newShop(t), WithHosts("ops.example.org")))
+	c := newClient(t, Handler(newShop(t), WithHosts("ops.example.org"), WithoutAuth()))
 	const set, body = "POST /v1/maps/products/entries:set", `{"key":"1","value":1}`
 	own := c.with("Origin", "http://ops.example.org")
 	own.do(set, body, 200)
@@ -116,5 +116,5 @@ func TestProxyMayReplaceTheHost(t *testing.T) {
 }
 
 func TestConsoleWithoutTrailingSlash(t *testing.T) {
-	newClient(t, http.StripPrefix("/imdgo", Handler(newShop(t)))).do("GET /imdgo", "", 200)
+	newClient(t, http.StripPrefix("/imdgo", Handler(newShop(t), WithoutAuth()))).do("GET /imdgo", "", 200)
 }

@@ -44,7 +44,7 @@ func TestStalledBodiesDoNotExhaustConnections(t *testing.T) {
 }
 
 func TestConditionsAreNeverIgnored(t *testing.T) {
-	c := newClient(t, Handler(newShop(t)))
+	c := newClient(t, Handler(newShop(t), WithoutAuth()))
 	c.with("If-Match", "").do("PUT /v1/maps/products/entries/1", "{}", 400)
 	c.with("If-Match", `"1"`).do("POST /v1/maps/products/entries/1:expire", `{"ttl_ms": 5000}`, 400)
 	c.do("POST /v1/maps/products/entries/1:expire", `{}`, 400)
@@ -53,7 +53,7 @@ func TestConditionsAreNeverIgnored(t *testing.T) {
 }
 
 func TestOversizedBodyIsRejected(t *testing.T) {
-	c := newClient(t, Handler(newShop(t)))
+	c := newClient(t, Handler(newShop(t), WithoutAuth()))
 	c.do("POST /v1/maps/products/entries/1:expire", `{"ttl_ms": "`+strings.Repeat("x", maxSmallBody)+`"}`, 413)
 }
 
@@ -63,7 +63,7 @@ func TestUncleanPathsAreRejected(t *testing.T) {
 		w := httptest.NewRecorder()
 		r := httptest.NewRequest("GET", "/", nil)
 		r.URL.Path = path
-		Handler(newShop(t)).ServeHTTP(w, r)
+		Handler(newShop(t), WithoutAuth()).ServeHTTP(w, r)
 		if w.Code != http.StatusNotFound {
 			t.Errorf("%s: got status %d, want 404", path, w.Code)
 		}
@@ -109,7 +109,7 @@ func TestOnlyTheLastEventHasAnID(t *testing.T) {
 
 func TestConsoleIsServedSafely(t *testing.T) {
 	w := httptest.NewRecorder()
-	Handler(newShop(t)).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
+	Handler(newShop(t), WithoutAuth()).ServeHTTP(w, httptest.NewRequest("GET", "/", nil))
 	if w.Code != 200 || !strings.Contains(w.Body.String(), "console/main.js") ||
 		!strings.Contains(w.Header().Get("Content-Security-Policy"), "default-src 'none'") {
 		t.Errorf("got status %d and headers %v, want 200, the console page and a content security policy", w.Code,
@@ -120,7 +120,7 @@ func TestConsoleIsServedSafely(t *testing.T) {
 	check(t, err)
 	for _, f := range files {
 		w := httptest.NewRecorder()
-		Handler(newShop(t)).ServeHTTP(w, httptest.NewRequest("GET", "/console/"+f.Name(), nil))
+		Handler(newShop(t), WithoutAuth()).ServeHTTP(w, httptest.NewRequest("GET", "/console/"+f.Name(), nil))
 		if f.Name() != "index.html" {
 			size += w.Body.Len()
 		}
@@ -154,7 +154,7 @@ func TestHumanize(t *testing.T) {
 // Writes must not wait for memory that other waiting writes hold.
 func TestSimultaneousWritesDoNotBlockEachOther(t *testing.T) {
 	testtier.Standard(t)
-	h := Handler(newShop(t))
+	h := Handler(newShop(t), WithoutAuth())
 	var writers sync.WaitGroup
 	for range 64 {
 		writers.Go(func() {

@@ -63,6 +63,7 @@ func serve(ctx context.Context, c *imdgo.Cache, addr string, config *tls.Config,
 	h := newHandler(c, opts)
 	shutdown := make(chan struct{}) // closes the event streams
 	h.shutdown = shutdown
+	h.withoutAuth = true // only on a loopback address or with certificates, as checked below
 	h.verifiesClients = config != nil && config.ClientAuth >= tls.VerifyClientCertIfGiven
 	requiresCertificate := config != nil && config.ClientAuth == tls.RequireAndVerifyClientCert
 	listener, err := net.Listen("tcp", addr)

@@ -84,6 +84,9 @@ func TestServeNeedsTokensForOtherMachines(t *testing.T) {
 		if err := Serve(t.Context(), c, addr); !errors.Is(err, imdgo.ErrInvalid) {
 			t.Errorf("Serve(%q) without authentication = %v, want ErrInvalid", addr, err)
 		}
+		if err := Serve(t.Context(), c, addr, WithoutAuth()); !errors.Is(err, imdgo.ErrInvalid) {
+			t.Errorf("Serve(%q) with WithoutAuth = %v, want ErrInvalid", addr, err)
+		}
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	stop()
@@ -156,7 +159,7 @@ func TestDNSRebindingIsRejected(t *testing.T) {
 		{"OPS.example.org:443", 200, []Option{WithHosts("ops.example.org")}},
 		{"evil.example", 401, []Option{WithTokenFile(file)}}, // a page does not know the token
 	} {
-		s := httptest.NewServer(Handler(newShop(t), test.options...))
+		s := httptest.NewServer(Handler(newShop(t), append(test.options, WithoutAuth())...))
 		conn, err := net.Dial("tcp", s.Listener.Addr().String())
 		check(t, err)
 		_, err = io.WriteString(conn, "GET /v1/status HTTP/1.1\r\nHost: "+test.host+"\r\n\r\n")

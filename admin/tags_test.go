@@ -41,7 +41,7 @@ func tagEvents(c *imdgo.Cache) (found []monitor.Event) {
 
 func TestDeleteTag(t *testing.T) {
 	cache := newShop(t)
-	c, m := newClient(t, Handler(cache)), taggedMap(t, cache, "product/1", "product/2")
+	c, m := newClient(t, Handler(cache, WithoutAuth())), taggedMap(t, cache, "product/1", "product/2")
 	c.do("DELETE /v1/tags/product%2F1", "", 204)
 	if _, found := m.Get("product/2"); !found || m.Len() != 1 {
 		t.Errorf("%d entries remain, want only product/2", m.Len())
@@ -55,7 +55,7 @@ func TestDeleteTag(t *testing.T) {
 
 func TestPostTags(t *testing.T) {
 	cache := newShop(t)
-	c, m := newClient(t, Handler(cache)), taggedMap(t, cache, "a//b", "..", "\xff", "kept")
+	c, m := newClient(t, Handler(cache, WithoutAuth())), taggedMap(t, cache, "a//b", "..", "\xff", "kept")
 	_, body := c.do("POST /v1/tags:invalidate", `{"tags":["a//b",".."],"tags_base64":["_w"]}`, 200)
 	if !strings.Contains(body, `"applied":"yes"`) || m.Len() != 1 {
 		t.Errorf("got %s and %d entries, want an acknowledgment and 1 entry", body, m.Len())
@@ -65,7 +65,7 @@ func TestPostTags(t *testing.T) {
 func TestTagMayBeAsLongAsAKey(t *testing.T) {
 	cache := newShop(t)
 	long, longest := strings.Repeat("a", 2000), strings.Repeat("a", command.MaxKey)
-	c, m := newClient(t, Handler(cache)), taggedMap(t, cache, long, longest, longest[1:])
+	c, m := newClient(t, Handler(cache, WithoutAuth())), taggedMap(t, cache, long, longest, longest[1:])
 	c.do("DELETE /v1/tags/"+long, "", 204)
 	c.do("POST /v1/tags:invalidate", `{"tags":["`+longest+`"]}`, 200)
 	if _, found := m.Get(longest[1:]); !found || m.Len() != 1 {
@@ -75,7 +75,7 @@ func TestTagMayBeAsLongAsAKey(t *testing.T) {
 
 func TestInvalidTagRequestsChangeNothing(t *testing.T) {
 	cache := newShop(t)
-	c, m := newClient(t, Handler(cache)), taggedMap(t, cache, "a")
+	c, m := newClient(t, Handler(cache, WithoutAuth())), taggedMap(t, cache, "a")
 	for _, body := range []string{"", `{}`, `{"tags":["a",""]}`, `{"tag":"a"}`, `{"tags":["a"],"tags_base64":["!"]}`} {
 		c.do("POST /v1/tags:invalidate", body, 400)
 	}
@@ -95,7 +95,7 @@ func TestInvalidatingTagsRequiresWriteRole(t *testing.T) {
 		const body = `{"tags":["a"]}`
 		c.do(request, body, 401)
 		c.with("Authorization", "Bearer reader-token-001").do(request, body, 403)
-		newClient(t, Handler(cache, ReadOnly())).do(request, body, 403)
+		newClient(t, Handler(cache, ReadOnly(), WithoutAuth())).do(request, body, 403)
 		writer.with("Sec-Fetch-Site", "cross-site").do(request, body, 403)
 		writer.do(request, body, success)
 	}
@@ -105,7 +105,7 @@ func TestPendingTagsAreAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := imdgotest.NewCluster(t, 3)
 		isolated := cluster.Followers()[0]
-		c, m := newClient(t, Handler(isolated.Cache)), taggedMap(t, cluster.Leader().Cache, "a", "b")
+		c, m := newClient(t, Handler(isolated.Cache, WithoutAuth())), taggedMap(t, cluster.Leader().Cache, "a", "b")
 		cluster.Isolate(isolated.Name)
 		for _, request := range []string{"DELETE /v1/tags/a", "POST /v1/tags:invalidate"} {
 			if _, body := c.do(request, `{"tags":["b"]}`, 202); !strings.Contains(body, `"applied":"pending"`) {

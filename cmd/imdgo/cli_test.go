@@ -64,11 +64,11 @@ func TestUsage(t *testing.T) {
 func serve(t *testing.T, c *imdgo.Cache, opts ...admin.Option) {
 	t.Helper()
 	if strings.HasPrefix(t.Name(), "TestThroughNginx/") {
-		url, _ := testproxy.Start(t, admin.Handler(c, opts...))
+		url, _ := testproxy.Start(t, admin.Handler(c, append(opts, admin.WithoutAuth())...))
 		t.Setenv("IMDGO_ADDR", url)
 		return
 	}
-	s := httptest.NewServer(admin.Handler(c, opts...))
+	s := httptest.NewServer(admin.Handler(c, append(opts, admin.WithoutAuth())...))
 	t.Cleanup(s.Close)
 	t.Setenv("IMDGO_ADDR", s.URL)
 }

@@ -194,7 +194,7 @@ func TestThroughNginx(t *testing.T) { // see serve
 	t.Run("following", TestFollowingEvents)
 	t.Run("tokens", TestTokenFile)
 	t.Run("redirect", func(t *testing.T) {
-		url, moved := testproxy.Start(t, admin.Handler(newShop(t)))
+		url, moved := testproxy.Start(t, admin.Handler(newShop(t), admin.WithoutAuth()))
 		for _, u := range invocations {
 			wantOutput(t, u.line+" -addr "+moved, exitFailed, "", "redirects to "+url+": ")
 		}

@@ -44,7 +44,7 @@ func diagnose(t *testing.T, cause, want string) {
 		t.Helper()
 		time.Sleep(12 * time.Second)
 		for _, name := range []string{"n1", "n2"} {
-			_, out := runAgainst(t, admin.Handler(c.Node(name).Cache).ServeHTTP, "doctor")
+			_, out := runAgainst(t, admin.Handler(c.Node(name).Cache, admin.WithoutAuth()).ServeHTTP, "doctor")
 			if !strings.Contains(strings.Join(strings.Fields(out), " "), want) {
 				t.Errorf("output of imdgo doctor on %s does not contain %q: %s", name, want, out)
 			}

@@ -126,7 +126,7 @@ func startCluster(t *testing.T, prepare func(*imdgotest.Cluster)) (*imdgotest.Cl
 		prepare(c)
 	}
 	time.Sleep(10 * time.Second)
-	return c, admin.Handler(n1).ServeHTTP
+	return c, admin.Handler(n1, admin.WithoutAuth()).ServeHTTP
 }
 
 // A command succeeds if and only if the member has carried it out, in either output format.
@@ -212,7 +212,7 @@ func TestAgesComeFromTheServer(t *testing.T) {
 			lastSeen := regexp.MustCompile(`"last_seen":"\d+`) // unaffected by WithClock
 			api := func(w http.ResponseWriter, r *http.Request) {
 				resp := httptest.NewRecorder()
-				admin.Handler(c).ServeHTTP(resp, r)
+				admin.Handler(c, admin.WithoutAuth()).ServeHTTP(resp, r)
 				_, _ = w.Write(lastSeen.ReplaceAll(resp.Body.Bytes(), []byte(`"last_seen":"1999`)))
 			}
 			if _, out := runAgainst(t, api, "top -n 1"); !regexp.MustCompile(`(?s)▁{50}.* [12]s ago`).MatchString(out) {
@@ -232,7 +232,7 @@ func TestMembersShowsStates(t *testing.T) {
 	testtier.Standard(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 5, imdgotest.WithManualStart())
-		api := admin.Handler(c.Start("n1").Cache).ServeHTTP
+		api := admin.Handler(c.Start("n1").Cache, admin.WithoutAuth()).ServeHTTP
 		want := func(line, text string, count int) {
 			t.Helper()
 			if code, out := runAgainst(t, api, line); code != exitOK || strings.Count(out, text) != count {
@@ -300,7 +300,7 @@ func TestEveryNameOfAMemberWorks(t *testing.T) {
 				c.Start(host)
 			}
 			c.WaitReady()
-			api := admin.Handler(c.Node(hosts[0]).Cache).ServeHTTP
+			api := admin.Handler(c.Node(hosts[0]).Cache, admin.WithoutAuth()).ServeHTTP
 			do := func(line string) {
 				t.Helper()
 				time.Sleep(10 * time.Second)

@@ -57,7 +57,7 @@ func newActiveCache(t *testing.T) *imdgo.Cache {
 func TestTextOfAdminIsValid(t *testing.T) {
 	cache := newActiveCache(t)
 	w := httptest.NewRecorder()
-	admin.Handler(cache).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
+	admin.Handler(cache, admin.WithoutAuth()).ServeHTTP(w, httptest.NewRequest("GET", "/metrics", nil))
 	text := w.Body.Bytes()
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(bytes.NewReader(text))

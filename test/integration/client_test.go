@@ -439,7 +439,8 @@ func TestClientServesNothingElse(t *testing.T) {
 
 	// Shared startup code may also mount the management API.
 	response := httptest.NewRecorder()
-	admin.Handler(client).ServeHTTP(response, httptest.NewRequest("GET", "http://localhost/metrics", nil))
+	api := admin.Handler(client, admin.WithoutAuth())
+	api.ServeHTTP(response, httptest.NewRequest("GET", "http://localhost/metrics", nil))
 	wantResults(t, result(response.Code), "200")
 }
 

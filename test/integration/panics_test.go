@@ -163,7 +163,7 @@ func wantFailedCache(t *testing.T, c *imdgo.Cache, m *imdgo.Map[string, string],
 	}
 	for _, path := range []string{"/metrics", "/api/v1/members", "/"} {
 		r := httptest.NewRequest("GET", "http://localhost"+path, nil)
-		admin.Handler(c).ServeHTTP(httptest.NewRecorder(), r)
+		admin.Handler(c, admin.WithoutAuth()).ServeHTTP(httptest.NewRecorder(), r)
 	}
 	if took := time.Since(start); took > time.Second {
 		t.Errorf("%s: the calls took %v", pkg, took)

@@ -171,11 +171,11 @@ func (p *page) screenshot(name string) {
 // serveConsole serves a cache's console under a path prefix, and returns its URL.
 func serveConsole(t testing.TB, c *imdgo.Cache, options ...admin.Option) string {
 	if strings.HasPrefix(t.Name(), "TestThroughNginx/") {
-		url, _ := testproxy.Start(t, admin.Handler(c, options...))
+		url, _ := testproxy.Start(t, admin.Handler(c, append(options, admin.WithoutAuth())...))
 		return url
 	}
 	mux := http.NewServeMux()
-	mux.Handle("/cache/", http.StripPrefix("/cache", admin.Handler(c, options...)))
+	mux.Handle("/cache/", http.StripPrefix("/cache", admin.Handler(c, append(options, admin.WithoutAuth())...)))
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 	return server.URL + "/cache"

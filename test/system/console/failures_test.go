@@ -13,7 +13,7 @@ import (
 func TestFailuresWhileThePageIsOpen(t *testing.T) {
 	c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(64<<20)))
 	runShop(t, c.Node("n1"))
-	server := httptest.NewServer(admin.Handler(c.Node("n1").Cache))
+	server := httptest.NewServer(admin.Handler(c.Node("n1").Cache, admin.WithoutAuth()))
 	defer server.Close()
 	p := browse(t, server.URL, 1440, 900)
 	p.open("")

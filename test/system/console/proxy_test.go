@@ -56,7 +56,7 @@ func TestOnlyTheMemberConfirmsAChange(t *testing.T) {
 	defer c.Close()
 	check(t, c.Set("k", 1))
 	var status atomic.Int64
-	api := admin.Handler(c)
+	api := admin.Handler(c, admin.WithoutAuth())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !strings.HasSuffix(r.URL.Path, ":set") {
 			api.ServeHTTP(w, r)

@@ -192,7 +192,7 @@ func (in *instance) use(t *testing.T, key string) {
 			for _, path := range []string{"/", "/metrics", "/readyz", "/v1/members", "/v1/maps", "/v1/partitions",
 				"/v1/problems", "/v1/series", "/v1/maps/replicated/entries", "/v1/maps/partitioned/entries"} {
 				request := httptest.NewRequest("GET", "http://localhost"+path, nil)
-				admin.Handler(c).ServeHTTP(httptest.NewRecorder(), request)
+				admin.Handler(c, admin.WithoutAuth()).ServeHTTP(httptest.NewRecorder(), request)
 			}
 		},
 		"Get":     func() { r.Get(key) },
