@@ -283,6 +283,10 @@ const (
 	// Use it, with a [TTL], for entries that are rarely read but must stay, such as idempotency keys.
 	// Under the other policies, a map of such entries loses them much sooner than other maps do when
 	// memory is short.
+	//
+	// From the moment an instance opens such a map, the probes of package admin are strict: /startupz
+	// waits for [Cache.WaitReady] without a time limit, and /readyz follows [Cache.Readable]. So open
+	// the map at startup, and a rollout stops before it replaces the instances that hold the entries.
 	NoEviction = EvictionPolicy(command.NoEviction)
 )
 
@@ -290,7 +294,8 @@ func (p EvictionPolicy) applyMap(s *kv.MapOptions) error {
 	if int(p) >= len(registry.PolicyNames) {
 		return errs.Invalidf("EvictionPolicy(%d): unknown policy", uint8(p))
 	}
-	s.NamesEvictingPolicy = s.NamesEvictingPolicy || p != NoEviction
+	s.NoEviction = p == NoEviction
+	s.NamesEvictingPolicy = s.NamesEvictingPolicy || !s.NoEviction
 	s.Declare = append(s.Declare, command.Option{Field: command.FieldPolicy, Value: uint64(p)})
 	return nil
 }

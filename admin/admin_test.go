@@ -343,7 +343,7 @@ func TestCanceledRequests(t *testing.T) {
 			method, path, applied string
 			status                int
 		}{
-			{"DELETE", "/v1/maps/~default/entries", "no", http.StatusServiceUnavailable},
+			{"DELETE", "/v1/maps/~default/entries/k", "no", http.StatusServiceUnavailable},
 			{"POST", "/v1/members/~any:transfer", "unknown", http.StatusGatewayTimeout},
 		} {
 			r := httptest.NewRequestWithContext(canceled, test.method, test.path, nil)

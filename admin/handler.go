@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -123,7 +122,6 @@ type handler struct {
 	shutdown  <-chan struct{} // closed at server shutdown; nil unless Serve or ServeTLS runs the server
 	hash      cachedHash
 	startTime time.Time
-	started   atomic.Bool // the cache has been ready at least once
 	requests  requestCounter
 }
 

@@ -18,7 +18,8 @@ func (h *handler) probe(check func(context.Context) error) func(http.ResponseWri
 		if format != "" && format != "json" && format != "text" {
 			return invalid("invalid format %.40q: must be text or json", format)
 		}
-		ctx, cancel := context.WithTimeout(r.Context(), probeTimeout)
+		// A caller that gives up sooner, as Kubernetes does by default, must not change what the check records.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), probeTimeout)
 		defer cancel()
 		status := http.StatusOK
 		reason := ""
@@ -45,21 +46,11 @@ func (h *handler) probe(check func(context.Context) error) func(http.ResponseWri
 // checkAlive returns an error if the process must be restarted. It never depends on other nodes.
 func (h *handler) checkAlive(context.Context) error { return h.checkOpen() }
 
-// checkStarted returns an error until the node has been ready for the first time.
-func (h *handler) checkStarted(ctx context.Context) error {
-	if h.started.Load() {
-		return nil
-	}
-	err := h.cache.WaitReady(ctx)
-	if err == nil {
-		h.started.Store(true)
-	}
-	return err
-}
+// checkStarted returns an error until the node has started.
+func (h *handler) checkStarted(ctx context.Context) error { return h.manager.Probes.CheckStarted(ctx) }
 
-// checkReadable returns an error if the local replica may be incomplete, so that reads could miss existing
-// keys. It is unaffected by elections and quorum loss, even if the cluster has lost its entries.
-func (h *handler) checkReadable(context.Context) error { return h.cache.Readable() }
+// checkReady returns an error if the node should receive no traffic.
+func (h *handler) checkReady(ctx context.Context) error { return h.manager.Probes.CheckReady(ctx) }
 
 // checkWritable returns an error if writes would fail.
 func (h *handler) checkWritable(ctx context.Context) error { return h.manager.WaitWritable(ctx) }

@@ -34,12 +34,11 @@ func newHandler(cache *imdgo.Cache, c *catalog) http.Handler {
 		respond(w, p, err)
 	})
 
-	// Only the probes are public. To serve the console and the metrics on another port, see admin.Serve.
-	// admin.Handler also has a /startupz and a /readyz, but those need a cluster, and this service does not.
-	startup := newStartupProbe(cache)
-	mux.Handle("GET /startupz", startup)
-	mux.Handle("GET /readyz", startup)
-	mux.Handle("GET /livez", admin.Handler(cache))
+	// Without options, the handler serves only the probes. For the console and the metrics, see admin.Serve.
+	probes := admin.Handler(cache)
+	mux.Handle("GET /startupz", probes)
+	mux.Handle("GET /readyz", probes)
+	mux.Handle("GET /livez", probes)
 	return mux
 }
 

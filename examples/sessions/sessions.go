@@ -9,8 +9,12 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// lifetime is the minimum time for which an idle user stays logged in.
-const lifetime = 30 * time.Minute
+const (
+	// lifetime is the minimum time for which an idle user stays logged in.
+	lifetime = 30 * time.Minute
+	// maxBytes limits the sessions of the whole cluster. Beyond it, logins fail with imdgo.ErrFull.
+	maxBytes = 1 << 30
+)
 
 // Session is the state of a logged-in user. The cache encodes only exported fields.
 type Session struct {
@@ -29,10 +33,10 @@ type sessions struct {
 }
 
 func newSessions(cache *imdgo.Cache) (*sessions, error) {
-	// Adding or removing fields of Session does not require a new schema version. Changing the version logs
-	// all users out.
+	// With OnlyCopy, sessions are never evicted, and survive a release that adds or removes fields of Session.
+	// A miss is confirmed, so a login on another instance counts immediately.
 	byToken, err := imdgo.OpenPartitionedMap[string, Session](cache, "sessions",
-		imdgo.SchemaVersion(1), imdgo.MaxIdle(lifetime))
+		imdgo.OnlyCopy(), imdgo.MaxBytes(maxBytes), imdgo.MaxIdle(lifetime))
 	return &sessions{byToken}, err
 }
 
@@ -44,14 +48,11 @@ func (s *sessions) logIn(ctx context.Context, user string) (token string, err er
 
 // find returns the session for a token. Each use extends the session.
 func (s *sessions) find(ctx context.Context, token string) (Session, error) {
-	entry, err := s.byToken.GetEntry(ctx, token)
-	if errors.Is(err, imdgo.ErrNotFound) { // the replica may lag behind a login on another instance
-		entry, err = s.byToken.GetEntry(ctx, token, imdgo.Linearizable)
-	}
+	session, err := s.byToken.Get(ctx, token)
 	if errors.Is(err, imdgo.ErrNotFound) {
 		return Session{}, errLoggedOut
 	}
-	return entry.Value, err
+	return session, err
 }
 
 // buy adds an item to the user's cart. After a double click, two instances may change the session

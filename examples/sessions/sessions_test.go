@@ -126,7 +126,7 @@ func TestHTTP(t *testing.T) {
 		status       int
 		body         string
 	}{
-		{"GET", "/startupz", 200, "ready"},
+		{"GET", "/startupz", 200, "ok"},
 		{"GET", "/cart", 401, "log in first"},
 		{"POST", "/login/ada", 200, "welcome"},
 		{"POST", "/cart/tea", 200, `"cart":["tea"]`},

@@ -105,12 +105,15 @@ func (m *Map) finishOpen(r router) {
 
 // register adds the handle's options and schema version to this process's declaration for the map. kind is the
 // map's type in the metadata group.
-func (m *Map) register(kind command.MapType, options []command.Option) {
+func (m *Map) register(kind command.MapType, opts MapOptions) {
+	if opts.NoEviction {
+		m.Store.hasNoEvictionMap.Store(true)
+	}
 	var schemas []uint32
 	if m.Schema.Versioned {
 		schemas = []uint32{m.Schema.SchemaVersion}
 	}
-	m.opened = m.Store.registry.Open(fsm.MapID{Name: m.Name, Type: kind}, options, schemas...)
+	m.opened = m.Store.registry.Open(fsm.MapID{Name: m.Name, Type: kind}, opts.Declare, schemas...)
 }
 
 // OpenExisting opens a map with the type and options that the cluster has recorded for it, for tools that

@@ -25,6 +25,7 @@ type MapOptions struct {
 	WaitForAll    bool
 	OnlyCopy      bool
 
+	NoEviction          bool // the last policy is NoEviction
 	NamesEvictingPolicy bool // some option is a policy that evicts, even if a later one overrides it
 }
 

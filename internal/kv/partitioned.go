@@ -41,7 +41,7 @@ func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Pa
 	if err := registry.CheckLimits(opts.Declare, max(r.count(), partition.MinCount)); err != nil {
 		return nil, m.Wrap(op, err)
 	}
-	m.register(r.metadata.Target.Type, opts.Declare)
+	m.register(r.metadata.Target.Type, opts)
 	r.opened = m.opened
 	m.finishOpen(r)
 	return &Partitioned{m}, nil

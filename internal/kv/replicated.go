@@ -32,7 +32,7 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 	if !ok {
 		return nil, m.Wrap("opening", mismatchError(known, m.Target.Type))
 	}
-	m.register(m.Target.Type, opts.Declare)
+	m.register(m.Target.Type, opts)
 	m.local = newReplicatedShard(s, table, m.Target, m.opened)
 	m.finishOpen(&singleShard{m.local})
 	if m.guarantee.Bounded {

@@ -12,7 +12,7 @@ import (
 
 // The two Deployments of docs/kubernetes.md.
 var (
-	defaultManifest  = manifest{replicas: 3, minInstances: 3, leaderTimeout: 2 * time.Minute}
+	defaultManifest  = manifest{replicas: 3, minInstances: 3, mayLoseSessions: true}
 	sessionsManifest = manifest{replicas: 3, minInstances: 3, minReady: 45 * time.Second}
 )
 

@@ -5,11 +5,12 @@ package integration
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"net/netip"
 	"slices"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
@@ -36,9 +38,8 @@ type manifest struct {
 	skipsClose   bool          // the service exits on SIGTERM without Close
 	secret       string        // that of new pods
 
-	// leaderTimeout selects the probes of examples/catalog, which pass after that long without a leader. If it is 0,
-	// the service has the strict probes of package admin.
-	leaderTimeout time.Duration
+	// mayLoseSessions opens the sessions without NoEviction, so the probes pass after two minutes without a leader.
+	mayLoseSessions bool
 }
 
 // A kubePod is a pod of a kubeDeployment, whose mutex guards the fields that change.
@@ -212,30 +213,29 @@ func (d *kubeDeployment) start(p *kubePod) *container {
 		imdgo.WithLogger(slog.New(slog.NewTextHandler(c.log, &slog.HandlerOptions{Level: slog.LevelWarn}))))
 	ok(d.t, err)
 	c.products = open[int, int](d.t, c.cache, "products", imdgo.TTL(time.Hour))
-	c.sessions = open[int, int](d.t, c.cache, "sessions", imdgo.TTL(24*time.Hour), imdgo.WaitForAll())
+	policy := imdgo.NoEviction
+	if d.mayLoseSessions {
+		policy = imdgo.S3FIFO
+	}
+	c.sessions = open[int, int](d.t, c.cache, "sessions", imdgo.TTL(24*time.Hour), imdgo.WaitForAll(), policy)
 	d.locked(func() { p.container = c })
 	return c
 }
 
 // probe runs the startup probe of a container, and then its readiness probe, until it exits.
 func (d *kubeDeployment) probe(p *kubePod, c *container) {
-	isStrict := d.leaderTimeout == 0
+	probes := admin.Handler(c.cache)
+	passes := func(path string) bool {
+		w := httptest.NewRecorder()
+		probes.ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+		return w.Code == http.StatusOK
+	}
 	hasStarted := false
-	leaderlessSince := time.Now()
 	failures := 0
 	for period := time.Second; d.sleep(period) && d.containerOf(p) == c; {
-		if !hasStarted {
-			ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-			err := c.cache.WaitReady(ctx)
-			cancel()
-			if !errors.Is(err, imdgo.ErrNoLeader) {
-				leaderlessSince = time.Now()
-			}
-			givesUp := !isStrict && time.Since(leaderlessSince) >= d.leaderTimeout
-			hasStarted = err == nil || givesUp
-		}
+		hasStarted = hasStarted || passes("/startupz")
 		failures++
-		if hasStarted && (!isStrict || c.cache.Readable() == nil) {
+		if hasStarted && passes("/readyz") {
 			failures = 0
 			period = 5 * time.Second
 		}

@@ -2,12 +2,14 @@ package histories
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 )
 
@@ -27,7 +29,7 @@ const (
 // replacement is one step of a rolling replacement.
 type replacement struct {
 	old, next *node
-	startup   time.Duration // from the start of next until it calls WaitReady
+	startup   time.Duration // from the start of next until its first probe
 	grace     time.Duration // from the time that next is ready until old is killed
 	delay     time.Duration // from the kill until the next replacement
 	blackhole bool          // after the kill, connections to old time out instead of being refused
@@ -77,7 +79,7 @@ func (s *service) replaceMembers(steps []replacement) {
 		s.logf("%s starts at %v", r.next.name, r.next.plannedAddr)
 		r.next.run(s.seeds, r.next.plannedAddr)
 		time.Sleep(r.startup)
-		if reason := r.next.awaitReady(maxRecovery); reason != "" {
+		if reason := r.next.awaitProbes(maxRecovery); reason != "" {
 			s.fail("stuck rolling replacement of %s: %s is not ready after %v: %s", s.title(), r.next.name,
 				maxRecovery, reason)
 			return
@@ -113,6 +115,23 @@ func (n *node) awaitReady(timeout time.Duration) string {
 		return "not running"
 	}
 	return call.NewCaller(cache).Do(&call.Call{Kind: call.Ready, Timeout: timeout}).Error
+}
+
+// awaitProbes is like awaitReady, but waits as a Deployment does: for the checks behind /startupz and /readyz.
+func (n *node) awaitProbes(timeout time.Duration) string {
+	cache := n.process()
+	if cache == nil {
+		return "not running"
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	probes := manage.Of(cache).Probes
+	for _, check := range []func(context.Context) error{probes.CheckStarted, probes.CheckReady} {
+		if err := check(ctx); err != nil {
+			return err.Error()
+		}
+	}
+	return ""
 }
 
 // do writes or reads a key of the rollingMap. Unlike [service.Do], it uses the same key in every

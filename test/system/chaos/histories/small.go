@@ -59,7 +59,7 @@ func (p *planner) rollOutFast(s *service) bool {
 		next, start := p.replacePod(s, n)
 		steps = append(steps, func() {
 			start()
-			next.awaitReady(maxLag) // otherwise an operator deletes the old pod
+			next.awaitProbes(maxLag) // otherwise an operator deletes the old pod
 			n.deletePod(closes)
 		})
 	}

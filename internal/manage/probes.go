@@ -1,0 +1,84 @@
+package manage
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv"
+)
+
+// leaderTimeout is how long an instance waits for a leader before it serves as a local cache.
+const leaderTimeout = 2 * time.Minute
+
+// Probes decides whether an instance should receive its service's traffic. There is one per cache, because a program
+// may serve each probe with a handler of its own.
+//
+// A cache must not take its service down, so the probes are lenient. They become strict once the process has opened a
+// map with NoEviction: a rollout of instances without a cluster would replace all those that hold its entries.
+type Probes struct {
+	store *kv.Store
+
+	wasReady    atomic.Bool
+	wasReadable atomic.Bool
+	servesAlone atomic.Bool // leaderTimeout has passed
+
+	mu              sync.Mutex // guards leaderlessSince
+	leaderlessSince time.Time  // the start of the cache, or when a probe last found it rejected or catching up
+}
+
+// CheckStarted returns nil if the instance has been ready once. Unless the probes are strict, leaderTimeout without a
+// leader suffices. An instance that is rejected or catching up keeps failing, and so stalls a rollout.
+func (p *Probes) CheckStarted(ctx context.Context) error {
+	if p.hasStarted() {
+		return nil
+	}
+	err := p.store.WaitReady(ctx)
+	p.record(err)
+	if p.hasStarted() {
+		return nil
+	}
+	return err
+}
+
+// CheckReady is Readable if the probes are strict. Otherwise it also succeeds if [Probes.CheckStarted] does, and after
+// its first success, fails only if the cache is closed, because all instances may have to catch up at once.
+func (p *Probes) CheckReady(ctx context.Context) error {
+	err := p.store.Readable()
+	switch {
+	case err == nil:
+		p.wasReadable.Store(true)
+		return nil
+	case p.isStrict() || errors.Is(err, errs.ErrClosed):
+		return err
+	case p.wasReadable.Load():
+		return nil
+	}
+	return p.CheckStarted(ctx)
+}
+
+func (p *Probes) isStrict() bool { return p.store.HasNoEvictionMap() }
+
+func (p *Probes) hasStarted() bool {
+	return p.wasReady.Load() || (p.servesAlone.Load() && !p.isStrict())
+}
+
+// record records a result of WaitReady.
+func (p *Probes) record(err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case err == nil:
+		p.wasReady.Store(true)
+	case !errors.Is(err, errs.ErrNoLeader):
+		p.leaderlessSince = time.Now() // otherwise one election could let the instance pass
+	case p.isStrict() || p.servesAlone.Load():
+	case time.Since(p.leaderlessSince) >= leaderTimeout:
+		p.servesAlone.Store(true)
+		p.store.Log.Warn("found no leader; passing the probes, and serving as a local cache", "event", "serving_alone",
+			"error", err)
+	}
+}
