@@ -47,6 +47,8 @@ type ReadOption interface{ applyRead(*node.Guarantee) error }
 // TTL(0) means that entries do not expire, and overrides all defaults. A negative TTL is invalid. A TTL
 // starts when its write is applied. It needs a unit: TTL(300) is 300 ns, and logs a warning.
 //
+// If no option sets an expiry, a loaded value expires after a day, and a written one never does.
+//
 // To compute the TTL from the value, use [TTLFunc]. To keep entries while they are used, use [MaxIdle].
 type TTL time.Duration
 

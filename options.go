@@ -111,7 +111,7 @@ func WithMemoryBytes(bytes int64) Option {
 }
 
 // WithDefaultTTL sets the TTL of entries that this instance writes if neither the write nor the map specifies
-// one. The default is 0, which means that they do not expire.
+// one. With 0, the default, loaded values expire after a day, and other entries do not expire.
 func WithDefaultTTL(d time.Duration) Option {
 	return option(func(s *config.Config) error {
 		if d < 0 {

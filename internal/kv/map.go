@@ -240,6 +240,19 @@ func (m *Map) WriteTTL(opts WriteOptions) (command.TTL, error) {
 	return command.TTL{Nanoseconds: int64(m.Store.Config.DefaultTTL)}, nil
 }
 
+// defaultLoadTTL is the TTL of a loaded value if no option sets one. Entries outlive deployments, so nothing else
+// would remove a value whose invalidation was forgotten.
+const defaultLoadTTL = 24 * time.Hour
+
+// LoadTTL is [Map.WriteTTL] for a loaded value. Its default is not explicit, so the map's TTL or TTLFunc overrides it.
+func (m *Map) LoadTTL(opts WriteOptions) (command.TTL, error) {
+	ttl, err := m.WriteTTL(opts)
+	if ttl == (command.TTL{}) {
+		ttl.Nanoseconds = int64(defaultLoadTTL)
+	}
+	return ttl, err
+}
+
 // keptTTL returns the TTL for a write that preserves the expiry of an existing entry. In a map with
 // MaxIdle, the write resets the expiry instead.
 func (m *Map) keptTTL(opts WriteOptions) (command.TTL, error) {

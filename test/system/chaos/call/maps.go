@@ -21,7 +21,7 @@ const (
 	Sums = "sums"
 	// Tallies holds counters that also record the IDs of their latest updates, for Update.
 	Tallies = "tallies"
-	// Rows caches rows of the database. It has no TTL, so only an invalidation removes a stale value.
+	// Rows caches rows of the database. No value expires in a run, so only an invalidation removes it.
 	Rows = "rows"
 	// BoundedRows is Rows with the option MaxStaleness.
 	BoundedRows = "bounded rows"

@@ -12,7 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 )
 
-// freshness checks the guarantee against stale values. Its maps have no TTL, or one that outlasts the run. Each of
+// freshness checks the guarantee against stale values. The TTLs of its maps outlast the run. Each of
 // its rows changes once, so no later invalidation makes up for one that is lost.
 //
 // healthy.go checks that no healthy node serves the old value once an invalidation has returned. minute.go checks
