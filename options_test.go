@@ -13,6 +13,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -107,6 +108,8 @@ func concurrentSubtests(t *testing.T) (run func(name string, test func(*testing.
 // foreignAddr is an address that is never assigned to a machine (RFC 5737).
 const foreignAddr = "203.0.113.77"
 
+var internalTerms = regexp.MustCompile(`\b(node|seed)s?\b`)
+
 // New returns an error that quotes the invalid option. It leaves no goroutine and no open port.
 func TestNewRejectsInvalidOptions(t *testing.T) {
 	bind := freeAddr(t, "127.0.0.1")
@@ -128,8 +131,9 @@ func TestNewRejectsInvalidOptions(t *testing.T) {
 		{"member with a space", member("a b"), `"a b"`},
 		{"member with a scheme", member("http://10.0.0.1"),
 			`member 2 of ["127.0.0.1:1" "http://10.0.0.1"]: address "http://10.0.0.1": it looks like a URL`},
-		{"members in one string", member("10.0.0.1:1,10.0.0.2:1"),
-			`address "10.0.0.1:1,10.0.0.2:1": want host or host:port`},
+		{"members with another separator", member("10.0.0.1:1;10.0.0.2:1"),
+			`address "10.0.0.1:1;10.0.0.2:1": want host or host:port`},
+		{"member with a space, after a comma", member("10.0.0.1:1,a b"), `member 3 of`},
 		{"member with a number above 255", member("10.0.0.256"), `"10.0.0.256"`},
 		{"member on all interfaces", member("0.0.0.0:6701"), `"0.0.0.0:6701"`},
 		{"member on all interfaces of IPv6", member("::"), `address "::"`},
@@ -220,6 +224,9 @@ func TestNewRejectsInvalidOptions(t *testing.T) {
 			if c != nil || !errors.Is(err, imdgo.ErrInvalid) || !strings.Contains(err.Error(), test.quote) {
 				t.Errorf("New returned a cache: %v, and the error %v; want ErrInvalid that names %s", c != nil, err,
 					test.quote)
+			}
+			if internalTerms.MatchString(fmt.Sprint(err)) {
+				t.Errorf("%v: want the terms of the README, instance and member", err)
 			}
 			if c != nil {
 				_ = c.Close() // free the port for the next test

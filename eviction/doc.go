@@ -1,10 +1,8 @@
-// Package eviction implements the policies that choose which cache entries to evict. A [Policy]
-// orders the entries of one map. [S3FIFO] is the default, and [LRU] is available for users who
-// expect recency-based eviction.
+// Package eviction is internal to imdgo: applications must not import it, and its API may change in any release. To
+// choose a policy, pass an [github.com/inelpandzic/imdgo.EvictionPolicy] when opening a map.
 //
-// This package is part of imdgo's implementation and is not meant to be imported by applications.
-// Its API may change in any release. To choose a policy, pass an
-// [github.com/inelpandzic/imdgo.EvictionPolicy] when opening a map.
+// It implements the policies that choose which cache entries to evict. A [Policy] orders the entries of one map.
+// [S3FIFO] is the default, and [LRU] is available for users who expect recency-based eviction.
 //
 // When maps compete for memory, the caller compares their [Policy.Oldest] and [Policy.Penalty].
 //

@@ -1,8 +1,7 @@
-// Package forward sends operations from the node on which they are called to the Raft leader, and
-// returns their outcomes to the callers.
+// Package forward is internal to imdgo: applications must not import it, and its API may change in any release.
 //
-// This package is part of imdgo's implementation and is not meant to be imported by applications.
-// Its API may change in any release.
+// It sends operations from the node on which they are called to the Raft leader, and returns their outcomes to the
+// callers.
 //
 // A [Queue] groups a node's operations into batches, a [Sender] sends the batches to the leader,
 // and the leader accepts them with [Receive]. The leader normally responds only to reject a batch;

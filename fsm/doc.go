@@ -1,9 +1,7 @@
-// Package fsm implements the cache's replicated state machine. The state consists of maps of
-// versioned entries with optional expiry times, the cluster clock, the memory limit, and the
-// results of recent requests.
+// Package fsm is internal to imdgo: applications must not import it, and its API may change in any release.
 //
-// This package is part of imdgo's implementation and is not meant to be imported by applications.
-// Its API may change in any release.
+// It implements the cache's replicated state machine. The state consists of maps of versioned entries with optional
+// expiry times, the cluster clock, the memory limit, and the results of recent requests.
 //
 // # Structure
 //

@@ -13,13 +13,21 @@
 //	func TestSessionSurvivesLeader(t *testing.T) {
 //		synctest.Test(t, func(t *testing.T) {
 //			c := imdgotest.NewCluster(t, 3) // nodes n1, n2 and n3
+//			sessionsOn := func(n *imdgotest.Node) *imdgo.Map[string, string] {
+//				m, err := imdgo.OpenMap[string, string](n.Cache, "sessions", imdgo.OnlyCopy())
+//				if err != nil {
+//					t.Fatal(err)
+//				}
+//				return m
+//			}
 //			leader := c.Leader()
-//			if err := leader.Cache.Set("session", "Ada", imdgo.TTL(time.Hour)); err != nil {
+//			if err := sessionsOn(leader).Set(t.Context(), "7f3a", "Ada"); err != nil {
 //				t.Fatal(err)
 //			}
 //			c.Kill(leader.Name)
-//			if user, _ := c.Leader().Cache.Get("session"); user != "Ada" { // the new leader
-//				t.Errorf("session = %v, want Ada", user)
+//			session, err := sessionsOn(c.Leader()).GetEntry(t.Context(), "7f3a") // on the new leader
+//			if session.Value != "Ada" {
+//				t.Errorf("session = %q, %v, want Ada", session.Value, err)
 //			}
 //		})
 //	}
@@ -40,4 +48,6 @@
 //		imdgo.WithBindAddr("n1"),
 //		imdgo.WithNetwork(network.Node("n1")),
 //		imdgo.WithClock(clock.Node("n1")))
+//
+// Net and Clock are exempt from the promise of compatibility, and may change in any release.
 package imdgotest

@@ -1,8 +1,10 @@
 package imdgotest_test
 
 import (
+	"context"
 	"fmt"
 	"log"
+	"strings"
 	"testing"
 	"time"
 
@@ -17,18 +19,26 @@ func ExampleCluster() {
 
 	c := imdgotest.NewCluster(t, 3)
 	old := c.Leader()
-	if err := old.Cache.Set("greeting", "hello", imdgo.TTL(time.Minute)); err != nil {
+	texts, err := imdgo.OpenMap[string, string](old.Cache, "texts")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := texts.Set(context.Background(), "greeting", "hello", imdgo.TTL(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	c.Kill(old.Name)
-	leader := c.Leader()
-	fmt.Println(leader.Cache.Get("greeting"))
+	texts, err = imdgo.OpenMap[string, string](c.Leader().Cache, "texts")
+	if err != nil {
+		t.Fatal(err)
+	}
+	fmt.Println(texts.Get("greeting"))
 
 	c.Advance(time.Minute)
-	fmt.Println(leader.Cache.Get("greeting"))
+	_, found := texts.Get("greeting")
+	fmt.Println(found)
 	// Output:
 	// hello true
-	// <nil> false
+	// false
 }
 
 // An isolated node serves stale values from its own replica, and catches up once the network heals.
@@ -38,26 +48,34 @@ func ExampleCluster_Isolate() {
 
 	c := imdgotest.NewCluster(t, 3)
 	isolated := c.Followers()[0]
-	if err := isolated.Cache.Set("price", 100); err != nil {
+	prices, err := imdgo.OpenMap[string, string](isolated.Cache, "prices")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := prices.Set(context.Background(), "tea", "1.00"); err != nil {
 		t.Fatal(err)
 	}
 	c.Isolate(isolated.Name)
-	if err := c.Leader().Cache.Set("price", 120); err != nil {
+	leaderPrices, err := imdgo.OpenMap[string, string](c.Leader().Cache, "prices")
+	if err != nil {
 		t.Fatal(err)
 	}
-	fmt.Println(isolated.Cache.Get("price"))
+	if err := leaderPrices.Set(context.Background(), "tea", "1.20"); err != nil {
+		t.Fatal(err)
+	}
+	fmt.Println(prices.Get("tea"))
 
 	c.Heal()
 	imdgotest.Eventually(t, 10*time.Second, func() error {
-		if price, _ := isolated.Cache.Get("price"); price != 120 {
+		if price, _ := prices.Get("tea"); price != "1.20" {
 			return fmt.Errorf("%s has the price %v", isolated.Name, price)
 		}
 		return nil
 	})
-	fmt.Println(isolated.Cache.Get("price"))
+	fmt.Println(prices.Get("tea"))
 	// Output:
-	// 100 true
-	// 120 true
+	// 1.00 true
+	// 1.20 true
 }
 
 // A write is committed only when it has crossed the leader's link.
@@ -67,9 +85,13 @@ func ExampleNet_LimitBandwidth() {
 
 	c := imdgotest.NewCluster(t, 3)
 	leader := c.Leader()
+	pages, err := imdgo.OpenMap[string, string](leader.Cache, "pages")
+	if err != nil {
+		t.Fatal(err)
+	}
 	c.Net().LimitBandwidth(leader.Name, 1_000_000, 0)
 	start := time.Now()
-	if err := leader.Cache.Set("image", make([]byte, 50_000)); err != nil {
+	if err := pages.Set(context.Background(), "home", strings.Repeat("x", 50_000)); err != nil {
 		t.Fatal(err)
 	}
 	fmt.Println(time.Since(start) >= 50*time.Millisecond)
@@ -83,8 +105,12 @@ func ExampleNet_Traffic() {
 
 	c := imdgotest.NewCluster(t, 3)
 	leader := c.Leader()
+	pages, err := imdgo.OpenMap[string, string](leader.Cache, "pages")
+	if err != nil {
+		t.Fatal(err)
+	}
 	before := c.Net().Traffic(leader.Name)
-	if err := leader.Cache.Set("image", make([]byte, 50_000)); err != nil {
+	if err := pages.Set(context.Background(), "home", strings.Repeat("x", 50_000)); err != nil {
 		t.Fatal(err)
 	}
 	after := c.Net().Traffic(leader.Name)
@@ -101,16 +127,21 @@ func ExampleClock() {
 	}
 	defer cache.Close()
 
-	if err := cache.Set("code", "4711", imdgo.TTL(time.Hour)); err != nil {
+	codes, err := imdgo.OpenMap[string, string](cache, "codes")
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := codes.Set(context.Background(), "ada", "4711", imdgo.TTL(time.Hour)); err != nil {
 		log.Fatal(err)
 	}
 	clock.Advance(59 * time.Minute)
-	fmt.Println(cache.Get("code"))
+	fmt.Println(codes.Get("ada"))
 	clock.Advance(time.Minute)
-	fmt.Println(cache.Get("code"))
+	_, found := codes.Get("ada")
+	fmt.Println(found)
 	// Output:
 	// 4711 true
-	// <nil> false
+	// false
 }
 
 // exampleT stands in for the *testing.T that examples lack.

@@ -76,8 +76,8 @@ func (c *Config) usesDNS() bool { return slices.ContainsFunc(c.Members, discover
 // Even with srv:, that is its IP address whenever DNS does not list the node yet.
 func (c *Config) checkStableAddress() error {
 	if c.DataDir != "" && c.Advertise == "" && c.usesDNS() {
-		return errs.Invalidf("WithDataDir needs an address that survives a restart, which seeds %q do not provide: "+
-			"set WithAdvertiseAddr to a stable host name", c.Members)
+		return errs.Invalidf("WithDataDir needs an address that survives a restart, which members %q do not "+
+			"provide: set WithAdvertiseAddr to a stable host name", c.Members)
 	}
 	return nil
 }

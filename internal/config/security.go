@@ -36,8 +36,8 @@ func (s *securitySettings) validate(seeds []string) error {
 	if !s.EmptySecret || s.tls != nil || len(seeds) == 0 {
 		return nil
 	}
-	return errs.Invalidf("the secret is empty, but seeds %q are configured: check the value passed to WithSecret; "+
-		"to generate a secret, run: openssl rand -hex 32", seeds)
+	return errs.Invalidf("the secret is empty, but members %q are configured: check the value passed to "+
+		"WithSecret; to generate a secret, run: openssl rand -hex 32", seeds)
 }
 
 // checkPort returns an error if other machines can reach the port and no security option is set, so that no
@@ -52,7 +52,7 @@ func (c *Config) checkPort(port net.Addr) error {
 	}
 	if !c.Security.Optional {
 		return errs.Invalidf("%s is open to the network: set WithSecret (generate one with: openssl rand -hex 32), "+
-			"or WithInsecure if only the nodes can reach the port", port)
+			"or WithInsecure if only the instances can reach the port", port)
 	}
 	c.Exposed = true
 	c.Logger.Warn("anyone who can reach the port can read and modify the cache: set WithSecret",

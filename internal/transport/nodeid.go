@@ -126,7 +126,7 @@ const MaxAddress = 300
 func CheckAddress(addr string) error {
 	hasValidLength := addr != "" && len(addr) <= MaxAddress
 	if !hasValidLength || !isVisible(addr) || strings.ContainsAny(addr, "/#") {
-		return fmt.Errorf("invalid node address %.*q", MaxAddress, addr)
+		return fmt.Errorf("invalid instance address %.*q", MaxAddress, addr)
 	}
 	return nil
 }

@@ -141,7 +141,7 @@ func sign(c *x509.Certificate, key ed25519.PrivateKey, parent *x509.Certificate,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, c, parent, key.Public(), parentKey)
 	if err != nil {
-		return nil, fmt.Errorf("signing node certificate: %w", err)
+		return nil, fmt.Errorf("signing the instance certificate: %w", err)
 	}
 	return x509.ParseCertificate(der)
 }

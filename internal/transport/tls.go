@@ -33,11 +33,12 @@ func NewTLS(c *tls.Config) (*TLS, error) {
 	case c == nil:
 		return nil, errors.New("tls.Config is nil")
 	case c.RootCAs == nil && c.ClientCAs == nil:
-		return nil, errors.New("tls.Config has no CA: set RootCAs to the CA that signed the node certificates")
+		return nil, errors.New("tls.Config has no CA: set RootCAs to the CA that signed the instances' certificates")
 	case c.InsecureSkipVerify:
-		return nil, errors.New("tls.Config must not set InsecureSkipVerify: nodes must verify each other")
+		return nil, errors.New("tls.Config must not set InsecureSkipVerify: instances must verify each other")
 	case c.MaxVersion != 0 && c.MaxVersion < tls.VersionTLS13:
-		return nil, fmt.Errorf("tls.Config has MaxVersion %s, but nodes require TLS 1.3", tls.VersionName(c.MaxVersion))
+		return nil, fmt.Errorf("tls.Config has MaxVersion %s, but instances require TLS 1.3",
+			tls.VersionName(c.MaxVersion))
 	case len(c.Certificates) == 0 && c.GetCertificate == nil && c.GetConfigForClient == nil:
 		return nil, errors.New("tls.Config has no certificate: set Certificates, or both GetCertificate and " +
 			"GetClientCertificate")

@@ -323,7 +323,7 @@ func TestClientFollowsDNS(t *testing.T) {
 		c.Start(pod(1))
 		dns := new(fakeResolver)
 		client := newClient(t, c, imdgo.WithMembers("dns:cache"), imdgo.WithResolver(dns))
-		wantErrText(t, client.WaitReady(ctx), `resolving seed "dns:cache`)
+		wantErrText(t, client.WaitReady(ctx), `resolving member "dns:cache`)
 		time.AfterFunc(time.Second, func() { dns.set("cache", pod(1)) })
 		ok(t, client.Delete("k"))
 	})

@@ -79,6 +79,6 @@ func TestDirectoryOfLaterRelease(t *testing.T) {
 		ok(t, err)
 		ok(t, errors.Join(dir.RaiseProtocolVersion(protocol.Newest+1), dir.Close()))
 		wantDirectoryRejected(t, path, "run imdgo v1.5.0")
-		wantDirectoryRejected(t, path, "remove the directory on one node at a time, and wait for WaitReady")
+		wantDirectoryRejected(t, path, "remove the directory on one instance at a time, and wait for WaitReady")
 	})
 }

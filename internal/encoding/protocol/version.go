@@ -21,7 +21,7 @@ const (
 )
 
 // ErrNewer is returned for data that only a newer release can read. The data is not corrupt.
-var ErrNewer = errors.New("written by a newer release of imdgo: run that release on this node too")
+var ErrNewer = errors.New("written by a newer release of imdgo: run that release on this instance too")
 
 // Check returns an error that wraps [ErrNewer] if version is above Newest.
 func Check(version uint8) error {

@@ -39,7 +39,7 @@ func ParseDialed(addr string) (string, error) {
 		return "", err
 	}
 	if _, port, _ := net.SplitHostPort(parsed); port == "0" {
-		return "", fmt.Errorf("address %q: other nodes cannot dial port 0", addr)
+		return "", fmt.Errorf("address %q: other instances cannot dial port 0", addr)
 	}
 	if err := checkHost(addr, parsed); err != nil {
 		return "", err
@@ -53,7 +53,7 @@ func checkHost(addr, parsed string) error {
 	ip, _ := netip.ParseAddr(host)
 	ip = ip.WithZone("")
 	if ip.IsUnspecified() || ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255}) {
-		return fmt.Errorf("address %q: other nodes cannot dial %s; use the address of one node", addr, host)
+		return fmt.Errorf("address %q: other instances cannot dial %s; use the address of one instance", addr, host)
 	}
 	return nil
 }

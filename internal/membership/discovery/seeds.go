@@ -184,7 +184,7 @@ func (s *Seeds) Unresolved() (err error) {
 	for _, seed := range s.seeds {
 		targets := s.results[seed].targets
 		if i := slices.IndexFunc(targets, func(t target) bool { return len(t.ips) == 0 }); i >= 0 {
-			err = errors.Join(err, fmt.Errorf("resolving seed %q: %w", seed, targets[i].err))
+			err = errors.Join(err, fmt.Errorf("resolving member %q: %w", seed, targets[i].err))
 		}
 	}
 	return err

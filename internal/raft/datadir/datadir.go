@@ -164,12 +164,12 @@ func (d *Dir) checkOwner(id identity) error {
 	if !hasData || id.Name == d.addr {
 		return nil
 	}
-	advice := fmt.Sprintf("run the node at that address, with WithAdvertiseAddr(%q)", id.Name)
+	advice := fmt.Sprintf("run the instance at that address, with WithAdvertiseAddr(%q)", id.Name)
 	if id.Name == NoPort {
 		advice = "omit WithMembers, WithBindAddr and WithAdvertiseAddr"
 	}
-	return fmt.Errorf("data directory %s belongs to node %s, not %s: %s, or remove the directory to start as a "+
-		"new node", d.path, id.Name, d.addr, advice)
+	return fmt.Errorf("data directory %s belongs to instance %s, not %s: %s, or remove the directory to start as a "+
+		"new instance", d.path, id.Name, d.addr, advice)
 }
 
 // writeIdentity persists the current identity with the given cluster.

@@ -40,7 +40,7 @@ func (d *Dir) SetSplitBrain(clusters []transport.ClusterID) error {
 
 // ErrUnfinished indicates that [Dir.Replace] failed partway, and that the next process will complete it.
 // This process must stop using the directory.
-var ErrUnfinished = errors.New("replacement of data directory files is incomplete: restart the node")
+var ErrUnfinished = errors.New("replacement of data directory files is incomplete: restart the instance")
 
 // Replace atomically replaces the files of the current incarnation, which must no longer be running, with
 // those of a new incarnation in a new cluster. replaced lists that cluster's predecessors. write must

@@ -35,7 +35,7 @@ func (d *Dir) checkVersion(id identity) error {
 		return nil
 	}
 	return fmt.Errorf("data directory %s has protocol version %d, but this release reads only up to %d: "+
-		"run imdgo %s or later; or, to roll back while the other nodes run, remove the directory on one node at a "+
-		"time, and wait for WaitReady before the next",
+		"run imdgo %s or later; or, to roll back while the other instances run, remove the directory on one "+
+		"instance at a time, and wait for WaitReady before the next",
 		d.path, id.ProtocolVersion, protocol.Newest, transport.Sanitize(id.Release))
 }

@@ -325,7 +325,7 @@ func WithAdvice(err error, dir string) error {
 	if !isCorrupt(err) {
 		return err
 	}
-	return fmt.Errorf("%w; remove %s to rejoin the cluster as a new node", err, dir)
+	return fmt.Errorf("%w; remove %s to rejoin the cluster as a new instance", err, dir)
 }
 
 // IsIncomplete reports whether err means that a replica is corrupt, or is missing part of its log or state.

@@ -93,7 +93,7 @@ func (c *cluster) rollBack(r release, nodes ...*node) {
 // rejectsDirectory reports whether a release exits with the advice for a rollback. It leaves the node stopped.
 func (c *cluster) rejectsDirectory(r release, n *node) bool {
 	c.t.Helper()
-	const advice = "remove the directory on one node at a time, and wait for WaitReady"
+	const advice = "remove the directory on one instance at a time, and wait for WaitReady"
 	offset := len(c.log.String())
 	c.start(r, n)
 	err := n.call("Close", true)

@@ -160,7 +160,7 @@ func (n *node) newCache(opts []imdgo.Option) (*imdgo.Cache, error) {
 	dir := filepath.Join(n.dir, n.name)
 	opts = append(opts, imdgo.WithDataDir(dir))
 	cache, err := imdgo.New(opts...)
-	hasOtherAddress := err != nil && strings.Contains(err.Error(), "belongs to node")
+	hasOtherAddress := err != nil && strings.Contains(err.Error(), "belongs to instance")
 	if !n.extra || !hasOtherAddress {
 		return cache, err
 	}
