@@ -19,7 +19,7 @@ func ExampleMap_Update() {
 	cache := newCache()
 	defer cache.Close()
 
-	carts := openMap[string, []string](cache, "carts", imdgo.SchemaVersion(1))
+	carts := openMap[string, []string](cache, "carts", imdgo.OnlyCopy())
 	for _, item := range []string{"tea", "milk"} {
 		fmt.Println(carts.Update(context.Background(), "ada", func(cart []string, found bool) ([]string, error) {
 			return append(cart, item), nil
@@ -36,7 +36,7 @@ func ExampleDeleteEntry() {
 	defer cache.Close()
 
 	ctx := context.Background()
-	carts := openMap[string, []string](cache, "carts", imdgo.SchemaVersion(1))
+	carts := openMap[string, []string](cache, "carts", imdgo.OnlyCopy())
 	if err := carts.Set(ctx, "ada", []string{"tea"}); err != nil {
 		log.Fatal(err)
 	}
@@ -57,8 +57,7 @@ func ExampleMap_GetAndDelete() {
 	defer cache.Close()
 
 	ctx := context.Background()
-	tokens := openMap[string, string](cache, "tokens", imdgo.SchemaVersion(1), imdgo.TTL(10*time.Minute),
-		imdgo.NoEviction)
+	tokens := openMap[string, string](cache, "tokens", imdgo.OnlyCopy(), imdgo.TTL(10*time.Minute))
 	if err := tokens.Set(ctx, "4711", "ada"); err != nil {
 		log.Fatal(err)
 	}
@@ -151,7 +150,7 @@ func ExampleMaxIdle() {
 	cache := newCache()
 	defer cache.Close()
 
-	sessions := openMap[string, string](cache, "sessions", imdgo.MaxIdle(30*time.Minute), imdgo.SchemaVersion(1))
+	sessions := openMap[string, string](cache, "sessions", imdgo.MaxIdle(30*time.Minute), imdgo.OnlyCopy())
 	if err := sessions.Set(context.Background(), "s-1", "ada"); err != nil {
 		log.Fatal(err)
 	}
@@ -338,7 +337,7 @@ func ExampleCache_InvalidateTags() {
 	defer cache.Close()
 
 	type Session struct{ User string }
-	sessions := openMap[string, Session](cache, "sessions", imdgo.SchemaVersion(1), imdgo.MaxIdle(30*time.Minute),
+	sessions := openMap[string, Session](cache, "sessions", imdgo.OnlyCopy(), imdgo.MaxIdle(30*time.Minute),
 		imdgo.TagsFunc(func(_ string, s Session) []string { return []string{"user/" + s.User} }))
 
 	ctx := context.Background()

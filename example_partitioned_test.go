@@ -26,8 +26,8 @@ func ExampleOpenPartitionedMap() {
 	defer cache.Close()
 
 	type session struct{ User string }
-	sessions, err := imdgo.OpenPartitionedMap[string, session](cache, "sessions", imdgo.TTL(30*time.Minute),
-		imdgo.SchemaVersion(1))
+	sessions, err := imdgo.OpenPartitionedMap[string, session](cache, "sessions",
+		imdgo.OnlyCopy(), imdgo.MaxBytes(64<<20), imdgo.TTL(30*time.Minute))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -285,7 +285,7 @@ func ExamplePartitionKeyer() {
 	cache := newCache()
 	defer cache.Close()
 
-	carts, err := imdgo.OpenPartitionedMap[cartKey, int](cache, "carts", imdgo.SchemaVersion(1))
+	carts, err := imdgo.OpenPartitionedMap[cartKey, int](cache, "carts", imdgo.OnlyCopy())
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -338,8 +338,8 @@ func ExampleOpenMap() {
 	cache := newCache()
 	defer cache.Close()
 
-	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions", imdgo.TTL(30*time.Minute),
-		imdgo.SchemaVersion(1))
+	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions",
+		imdgo.OnlyCopy(), imdgo.MaxBytes(64<<20), imdgo.TTL(30*time.Minute))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -528,7 +528,7 @@ func ExampleMap_SetIfAbsent() {
 	cache := newCache()
 	defer cache.Close()
 
-	locks := openMap[string, string](cache, "locks", imdgo.TTL(30*time.Second), imdgo.SchemaVersion(1))
+	locks := openMap[string, string](cache, "locks", imdgo.TTL(30*time.Second), imdgo.OnlyCopy())
 	ctx := context.Background()
 	mine, locked, err := locks.SetIfAbsent(ctx, "nightly-job", "node 1")
 	fmt.Println(locked, err)
@@ -678,7 +678,7 @@ func ExampleMap_Expire() {
 	cache := newCache()
 	defer cache.Close()
 
-	sessions := openMap[string, Session](cache, "sessions", imdgo.SchemaVersion(1))
+	sessions := openMap[string, Session](cache, "sessions", imdgo.OnlyCopy())
 	ctx := context.Background()
 	_ = sessions.Set(ctx, "s-1", Session{User: "Ada"}, imdgo.TTL(time.Minute))
 
@@ -694,7 +694,7 @@ func ExampleMap_Persist() {
 	cache := newCache()
 	defer cache.Close()
 
-	sessions := openMap[string, Session](cache, "sessions", imdgo.SchemaVersion(1))
+	sessions := openMap[string, Session](cache, "sessions", imdgo.OnlyCopy())
 	ctx := context.Background()
 	_ = sessions.Set(ctx, "s-1", Session{User: "Ada"}, imdgo.TTL(time.Minute))
 

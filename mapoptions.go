@@ -167,8 +167,8 @@ func (copyOnRead) applyMap(s *kv.MapOptions) error {
 }
 
 // WaitForAll returns a [MapOption] that makes each write through this map wait until all connected instances
-// have applied it, so that a plain Get on any of them sees it. Use it for sessions and other entries that the
-// next request may read on another instance. It does not cover loaded values.
+// have applied it, so that a plain Get on any of them sees it. Use it for entries that the next request may
+// read on another instance; [OnlyCopy] includes it. It does not cover loaded values.
 //
 // The wait adds up to two round trips. It lasts at most a second, and never fails the write. An instance that
 // does not respond is skipped, and serves old values until it has caught up; [MaxStaleness] bounds that.
