@@ -57,7 +57,7 @@ func (s *site) startPods(ips []string, replicas int, network func(*imdgotest.Nod
 	s.t.Helper()
 	var pods []*imdgo.Cache
 	for _, ip := range ips {
-		opts := []imdgo.Option{imdgo.WithMembers("dns:shop"), imdgo.WithBootstrapQuorum(replicas/2 + 1)}
+		opts := []imdgo.Option{imdgo.WithMembers("dns:shop"), imdgo.WithMinInstances(replicas)}
 		if network != nil {
 			opts = append(opts, imdgo.WithNetwork(network(s.Node(ip))))
 		}
@@ -260,7 +260,7 @@ func TestEqualSeedsCauseNoWarning(t *testing.T) {
 				late := podResolver{s.dns, tt.latency, time.Now().Add(tt.negativeTTL)}
 				var ready sync.WaitGroup
 				for i, r := range []podResolver{{fakeResolver: s.dns}, late} {
-					c := s.start(pod(i+1), imdgo.WithMembers("dns:shop"), imdgo.WithBootstrapQuorum(2),
+					c := s.start(pod(i+1), imdgo.WithMembers("dns:shop"), imdgo.WithMinInstances(3),
 						imdgo.WithClusterName(clusterName), imdgo.WithResolver(r))
 					ready.Go(func() { wantResults(t, result(c.WaitReady(ctx)), "<nil>") })
 				}
