@@ -601,7 +601,7 @@ func TestCacheThatNoNodeCanJoinNeverChecksIn(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newSingleNode(t)
-		m := open[string, int](t, c, "m")
+		m := open[string, int](t, c, "m", imdgo.TTL(0)) // while an entry has a TTL, the leader logs the time
 		var db countingSource
 		read := func() uint64 {
 			_, err := m.GetOrLoad(ctx, "k", db.load)
