@@ -11,12 +11,10 @@ import (
 	"errors"
 	"time"
 
-	"github.com/alexedwards/scs/v2"
-
 	"github.com/inelpandzic/imdgo"
 )
 
-// Store implements [scs.CtxStore] and [scs.IterableCtxStore]. While the cluster has no quorum, its
+// Store implements scs.CtxStore and scs.IterableCtxStore. While the cluster has no quorum, its
 // methods return errors, which scs passes to the session manager's ErrorFunc.
 //
 // Calls for one session ignore the cancellation of their request, so that a logout cannot be skipped.
@@ -24,11 +22,6 @@ import (
 type Store struct {
 	sessions *imdgo.Map[string, []byte]
 }
-
-var (
-	_ scs.CtxStore         = (*Store)(nil)
-	_ scs.IterableCtxStore = (*Store)(nil)
-)
 
 // New returns a Store that keeps up to maxBytes of sessions in the map named "sessions".
 //
