@@ -3,7 +3,6 @@ module github.com/inelpandzic/imdgo/examples/stores
 go 1.25.0
 
 require (
-	github.com/alexedwards/scs/v2 v2.9.0
 	github.com/inelpandzic/imdgo v0.0.0
 	github.com/ulule/limiter/v3 v3.11.2
 )

@@ -3,6 +3,7 @@ module github.com/inelpandzic/imdgo/test/system
 go 1.26.7
 
 require (
+	github.com/alexedwards/scs/v2 v2.9.0
 	github.com/alicebob/miniredis/v2 v2.41.0
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/cespare/xxhash/v2 v2.3.0

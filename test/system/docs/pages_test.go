@@ -33,7 +33,7 @@ var imports = map[string]string{
 	"imdgo":        "github.com/inelpandzic/imdgo",
 	"admin":        "github.com/inelpandzic/imdgo/admin",
 	"imdgotest":    "github.com/inelpandzic/imdgo/imdgotest",
-	"cachestore":   "github.com/inelpandzic/imdgo/test/system/docs/cachestore",
+	"cachestore":   "github.com/inelpandzic/imdgo/contrib/cachestore",
 	"ristretto":    "github.com/dgraph-io/ristretto/v2",
 	"groupcache":   "github.com/golang/groupcache",
 	"lru":          "github.com/hashicorp/golang-lru/v2",
@@ -83,7 +83,6 @@ func newModule(t *testing.T) *module {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	m.write("snippets/scope.go", read(t, "testdata/scope.go"))
-	m.write("cachestore/store.go", read(t, root+"/examples/stores/cachestore/store.go"))
 	return m
 }
 

@@ -20,7 +20,7 @@ import (
 	"github.com/redis/rueidis"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/test/system/docs/cachestore"
+	"github.com/inelpandzic/imdgo/contrib/cachestore"
 )
 
 type (

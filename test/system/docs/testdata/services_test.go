@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/contrib/cachestore"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	newcache "github.com/inelpandzic/imdgo/test/system/docs/cache-interface/after"
 	oldcache "github.com/inelpandzic/imdgo/test/system/docs/cache-interface/before"
-	"github.com/inelpandzic/imdgo/test/system/docs/cachestore"
 	newlogins "github.com/inelpandzic/imdgo/test/system/docs/go-cache/after"
 	newthumbnails "github.com/inelpandzic/imdgo/test/system/docs/groupcache/after"
 	newcarts "github.com/inelpandzic/imdgo/test/system/docs/redis/after"
