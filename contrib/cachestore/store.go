@@ -1,15 +1,12 @@
-// Package cachestore is an imdgo-backed replacement for the Redis backend of a service's own cache
-// interface. It is an example, meant to be copied into your program, and given the method names of
-// your interface. docs/migration/cache-interface.md lists how it differs from Redis.
-//
-//	store, err := cachestore.New(cache, "cache")
-//	tokens, err := cachestore.New(cache, "tokens", imdgo.NoEviction, imdgo.MaxBytes(16<<20))
 package cachestore
 
 import (
 	"context"
 	"errors"
+	"fmt"
+	"math"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -18,33 +15,45 @@ import (
 // timeout limits a call's wait for the cluster. It must exceed the second that WaitForAll can take.
 const timeout = 2 * time.Second
 
-// Store holds serialized values of any type. Once a write returns, every connected instance sees it.
-// An instance that is cut off, or has not joined, gets an error instead of an old value or a miss.
-//
-// Writes ignore the cancellation of their request, so that a client cannot skip them. A ttl of 0
-// means that the entry does not expire.
-//
-// In a command with [imdgo.WithClientMode], the removals and GetOrLoad work, and [Store.Set] removes
-// its key. The other methods return [errors.ErrUnsupported].
+// A Store holds serialized values in a replicated map. It copies the bytes that it is given, and those that it returns
+// belong to the caller. A ttl of 0 means that the entry does not expire, and a negative one is [imdgo.ErrInvalid]. A
+// Store is safe for concurrent use.
 type Store struct {
+	cache  *imdgo.Cache
+	name   string
 	values *imdgo.Map[string, []byte]
 	evicts bool // callers can reload any value
 }
 
-// New returns a Store for the map of the given name. Unless opts include [imdgo.NoEviction], it
-// evicts entries when memory is short.
+// New returns a Store for the map of the given name, which it opens with [imdgo.WaitForAll], SchemaVersion(1) and then
+// opts. Unless opts include [imdgo.OnlyCopy] or [imdgo.NoEviction], the store evicts entries when memory is short.
+//
+// Each write has its own ttl, so a default TTL has no effect, and [imdgo.MaxIdle] is [imdgo.ErrInvalid]. The other
+// errors are those of [imdgo.OpenMap].
 func New(cache *imdgo.Cache, name string, opts ...imdgo.MapOption) (*Store, error) {
-	// With WaitForAll, reads can stay local. With MaxStaleness, they fail on an isolated instance after a second.
-	defaults := []imdgo.MapOption{imdgo.SchemaVersion(1), imdgo.WaitForAll(), imdgo.MaxStaleness(time.Second)}
+	if slices.ContainsFunc(opts, isMaxIdle) {
+		return nil, fmt.Errorf("opening map %q: %w: MaxIdle cannot be combined with the ttl of a store's writes",
+			name, imdgo.ErrInvalid)
+	}
+	defaults := []imdgo.MapOption{imdgo.WaitForAll(), imdgo.SchemaVersion(1)}
 	values, err := imdgo.OpenMap[string, []byte](cache, name, append(defaults, opts...)...)
 	if err != nil {
 		return nil, err
 	}
-	evicts := !slices.Contains(opts, imdgo.MapOption(imdgo.NoEviction))
-	return &Store{values, evicts}, nil
+	return &Store{cache: cache, name: name, values: values, evicts: !slices.ContainsFunc(opts, forbidsEviction)}, nil
 }
 
-// Get returns the value under key, or [imdgo.ErrNotFound]. After any other error, the key may exist.
+func isMaxIdle(opt imdgo.MapOption) bool {
+	_, ok := opt.(imdgo.MaxIdle)
+	return ok
+}
+
+func forbidsEviction(opt imdgo.MapOption) bool {
+	return opt == imdgo.NoEviction || opt == imdgo.OnlyCopy()
+}
+
+// Get returns the value under key, or [imdgo.ErrNotFound], like GET. After any other error, the key may exist: while
+// this instance is not [imdgo.Cache.Readable], Get waits for a quorum to confirm a miss.
 func (s *Store) Get(ctx context.Context, key string) ([]byte, error) {
 	entry, err := s.GetEntry(ctx, key)
 	return entry.Value, err
@@ -54,15 +63,28 @@ func (s *Store) Get(ctx context.Context, key string) ([]byte, error) {
 func (s *Store) GetEntry(ctx context.Context, key string) (imdgo.Entry[[]byte], error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	return s.values.GetEntry(ctx, key) // Map.Get would report an outage as a miss
+	entry, err := s.values.GetEntry(ctx, key)
+	if errors.Is(err, imdgo.ErrNotFound) && !s.isMissing(key) {
+		return s.values.GetEntry(ctx, key, imdgo.MaxStaleness(0))
+	}
+	return entry, err
 }
 
-// Set stores value under key. As in Redis, the last write wins, even if it has an older row.
+// isMissing reports whether this instance holds its cluster's entries, and key is not among them. It follows a miss,
+// so that a hit does not take the lock of Readable.
+func (s *Store) isMissing(key string) bool {
+	if s.cache.Readable() != nil {
+		return false
+	}
+	_, found := s.values.TTL(key) // the instance may have joined since the miss; TTL counts no second one
+	return !found
+}
+
+// Set stores value under key, like SET. The last write wins, even if it has an older row; [Store.GetOrLoad] has no such
+// race.
 //
-// If the write fails, Set invalidates key, which is then a miss, even on an instance that is cut off.
-// An instance still returns the write's error. A command can never store a value, so there Set succeeds
-// if the invalidation does, as if the value had been evicted. With [imdgo.NoEviction], Set only returns
-// the error, because the old value may be the only copy.
+// If the write fails in a store that evicts, Set invalidates key, so that the old value is not served. An instance
+// still returns the write's error. A command can never store a value, so there Set succeeds if the invalidation does.
 func (s *Store) Set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
 	ctx, cancel := writeContext(ctx)
 	defer cancel()
@@ -85,29 +107,92 @@ func (s *Store) SetIfAbsent(ctx context.Context, key string, value []byte, ttl t
 	return stored, err
 }
 
-// Delete removes keys. A missing key is not an error.
+// Increment atomically adds delta, which may be negative, to the number under key, and returns the sum, like INCRBY.
+// The number is decimal text, as [strconv.FormatInt] writes it, so Get can read it, and Set can reset it. A missing key
+// counts as 0, and gets the ttl. An existing entry keeps its expiry time, so a counter with a ttl counts a fixed window.
+//
+// Increment returns [imdgo.ErrMapMismatch] if the value is not such a number, and [imdgo.ErrInvalid] if the sum
+// overflows an int64. In both cases, nothing changes. After [imdgo.ErrUnknownOutcome], delta may have been added, so a
+// retry may count twice. In a store that evicts, a counter can restart at 0.
+func (s *Store) Increment(ctx context.Context, key string, delta int64, ttl time.Duration) (int64, error) {
+	ctx, cancel := writeContext(ctx)
+	defer cancel()
+	sum, err := s.values.Update(ctx, key, func(old []byte, found bool) ([]byte, error) {
+		if !found {
+			return strconv.AppendInt(nil, delta, 10), nil
+		}
+		sum, err := add(string(old), delta)
+		if err != nil {
+			return nil, fmt.Errorf("incrementing entry in map %q: %w", s.name, err)
+		}
+		return strconv.AppendInt(nil, sum, 10), nil
+	}, imdgo.TTL(ttl))
+	if err != nil {
+		return 0, err
+	}
+	return strconv.ParseInt(string(sum), 10, 64)
+}
+
+// add returns the sum of a decimal number and delta. Like Redis, it rejects a plus sign and leading zeros, which the
+// sum would lose. Its errors do not quote the text, which may be a secret.
+func add(text string, delta int64) (int64, error) {
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || strconv.FormatInt(n, 10) != text {
+		return 0, fmt.Errorf("%w: value is not a decimal int64", imdgo.ErrMapMismatch)
+	}
+	overflows := delta > 0 && n > math.MaxInt64-delta
+	underflows := delta < 0 && n < math.MinInt64-delta
+	if overflows || underflows {
+		return 0, fmt.Errorf("%w: sum overflows an int64", imdgo.ErrInvalid)
+	}
+	return n + delta, nil
+}
+
+// GetAndDelete removes key, and returns its value, or [imdgo.ErrNotFound], like GETDEL. Use it to redeem a code or a
+// token: among concurrent callers on any instances, exactly one gets the value. It needs a quorum even for a miss.
+// After [imdgo.ErrUnknownOutcome], treat the token as used.
+func (s *Store) GetAndDelete(ctx context.Context, key string) ([]byte, error) {
+	ctx, cancel := writeContext(ctx)
+	defer cancel()
+	value, found, err := s.values.GetAndDelete(ctx, key)
+	if err == nil && !found {
+		return nil, fmt.Errorf("getting and deleting entry in map %q: %w", s.name, imdgo.ErrNotFound)
+	}
+	return value, err
+}
+
+// Delete removes keys, like DEL. A missing key is not an error. If the write fails in a store that evicts, Delete
+// invalidates the keys, and still returns the error.
 func (s *Store) Delete(ctx context.Context, keys ...string) error {
 	ctx, cancel := writeContext(ctx)
 	defer cancel()
-	return s.values.Delete(ctx, keys...)
+	err := s.values.Delete(ctx, keys...)
+	if err == nil || !s.evicts {
+		return err
+	}
+	return errors.Join(err, s.values.Invalidate(ctx, keys...))
 }
 
-// Clear removes all keys of this store.
+// Clear is [Store.Delete] for all keys of this store, like FLUSHDB.
 func (s *Store) Clear(ctx context.Context) error {
 	ctx, cancel := writeContext(ctx)
 	defer cancel()
-	return s.values.Clear(ctx)
+	err := s.values.Clear(ctx)
+	if err == nil || !s.evicts {
+		return err
+	}
+	return errors.Join(err, s.values.InvalidateAll(ctx))
 }
 
-// GetOrLoad replaces a Get, a query and a Set. It stores nothing if the key is written or removed
-// during the query, and keeps working without the cluster; see [imdgo.Map.GetOrLoad].
+// GetOrLoad replaces a Get, a query and a Set. It stores nothing if the key is written or removed during the query, and
+// keeps working without the cluster; see [imdgo.Map.GetOrLoad]. With [imdgo.OnlyCopy], it returns [imdgo.ErrInvalid].
 func (s *Store) GetOrLoad(ctx context.Context, key string, ttl time.Duration,
 	load func(ctx context.Context, key string) ([]byte, error)) ([]byte, error) {
 	return s.values.GetOrLoad(ctx, key, load, imdgo.TTL(ttl))
 }
 
-// Invalidate replaces Delete for the keys of [Store.GetOrLoad]. During an outage, an instance retries
-// it in the background instead of failing; see [imdgo.Map.Invalidate].
+// Invalidate replaces Delete for the keys of [Store.GetOrLoad]. During an outage, an instance returns nil, and retries
+// in the background. A retry may also remove a newer value; see [imdgo.Map.Invalidate].
 func (s *Store) Invalidate(ctx context.Context, keys ...string) error {
 	ctx, cancel := writeContext(ctx)
 	defer cancel()

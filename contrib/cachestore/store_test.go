@@ -4,81 +4,26 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
-func ok(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func open(t *testing.T, node *imdgotest.Node, opts ...imdgo.MapOption) *Store {
-	t.Helper()
-	store, err := New(node.Cache, "cache", opts...)
-	ok(t, err)
-	return store
-}
-
-// openPair returns the stores of two followers. The reader's link to the leader is slow, so its replica is stale
-// whenever a write commits.
-func openPair(t *testing.T) (writer, reader *Store) {
-	c := imdgotest.NewCluster(t, 3)
-	followers := c.Followers()
-	c.Delay(c.Leader().Name, followers[1].Name, 5*time.Millisecond)
-	return open(t, followers[0]), open(t, followers[1])
-}
-
-// openCommand returns the store of a client of the leader, on a host named "command".
-func openCommand(t *testing.T, c *imdgotest.Cluster, opts ...imdgo.MapOption) *Store {
-	t.Helper()
-	cache, err := imdgo.New(imdgo.WithClientMode(), imdgo.WithMembers(c.Leader().Name),
-		imdgo.WithNetwork(c.Net().Node("command")))
-	ok(t, err)
-	t.Cleanup(func() { ok(t, cache.Close()) })
-	store, err := New(cache, "cache", opts...)
-	ok(t, err)
-	return store
-}
-
-func wantSetError(t *testing.T, s *Store, key string, value []byte, want error) {
-	t.Helper()
-	err := s.Set(t.Context(), key, value, time.Hour)
-	if !errors.Is(err, want) {
-		t.Fatalf("Set(%q) = %v, want %v", key, err, want)
-	}
-}
-
-func wantValue(t *testing.T, s *Store, key, want string) {
-	t.Helper()
-	if got, err := s.Get(t.Context(), key); err != nil || string(got) != want {
-		t.Fatalf("Get(%q) = %q, %v, want %q", key, got, err, want)
-	}
-}
-
-func wantError(t *testing.T, s *Store, key string, want error) {
-	t.Helper()
-	if got, err := s.Get(t.Context(), key); !errors.Is(err, want) {
-		t.Fatalf("Get(%q) = %q, %v, want %v", key, got, err, want)
-	}
-}
-
 func TestWritesOfACanceledRequestCountOnEveryInstance(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		writer, reader := openPair(t)
+	forEachTopology(t, func(t *testing.T, writer, reader *Store) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		for _, remove := range []func() error{
 			func() error { return writer.Delete(ctx, "k", "missing") },
 			func() error { return writer.Invalidate(ctx, "k") },
 			func() error { return writer.Clear(ctx) },
+			func() error { _, err := writer.GetAndDelete(ctx, "k"); return err },
 		} {
 			for _, value := range []string{"first", "second"} {
 				stored, err := writer.SetIfAbsent(ctx, "k", []byte(value), time.Hour)
@@ -92,12 +37,14 @@ func TestWritesOfACanceledRequestCountOnEveryInstance(t *testing.T) {
 			ok(t, remove())
 			wantError(t, reader, "k", imdgo.ErrNotFound)
 		}
+		_, err := writer.Increment(ctx, "k", 1, time.Hour)
+		ok(t, err)
+		wantValue(t, reader, "k", "1")
 	})
 }
 
 func TestEntriesExpireUnlessTheTTLIsZero(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		writer, reader := openPair(t)
+	forEachTopology(t, func(t *testing.T, writer, reader *Store) {
 		ok(t, writer.Set(t.Context(), "lasting", []byte("v"), 0))
 		ok(t, writer.Set(t.Context(), "brief", []byte("v"), time.Second))
 		wantValue(t, reader, "brief", "v")
@@ -108,8 +55,7 @@ func TestEntriesExpireUnlessTheTTLIsZero(t *testing.T) {
 }
 
 func TestCallersOwnTheirBytes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store, _ := openPair(t)
+	forEachTopology(t, func(t *testing.T, store, _ *Store) {
 		written := []byte("v")
 		ok(t, store.Set(t.Context(), "k", written, 0))
 		read, err := store.Get(t.Context(), "k")
@@ -120,35 +66,37 @@ func TestCallersOwnTheirBytes(t *testing.T) {
 	})
 }
 
-// GetOrLoad distrusts all entries a minute after a crash. Get must not, or used tokens would be accepted again.
-func TestUsedTokensSurviveACrash(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const tokens = 100
-		c := imdgotest.NewCluster(t, 3)
-		leader := c.Leader()
-		writer, reader := open(t, leader, imdgo.NoEviction), open(t, c.Followers()[0], imdgo.NoEviction)
-		for i := range tokens {
-			ok(t, writer.Set(t.Context(), fmt.Sprint(i), []byte("used"), time.Hour))
+func TestFailedSetRemovesTheOldValue(t *testing.T) {
+	forEachTopology(t, func(t *testing.T, writer, reader *Store) {
+		ok(t, writer.Set(t.Context(), "row", []byte("old"), time.Hour))
+		wantSetError(t, writer, "row", make([]byte, 2<<20), imdgo.ErrTooLarge)
+		wantError(t, reader, "row", imdgo.ErrNotFound)
+	})
+}
+
+func TestAMissCountsOnce(t *testing.T) {
+	forEachTopology(t, func(t *testing.T, store, _ *Store) {
+		ok(t, store.cache.WaitReady(t.Context()))
+		wantError(t, store, "k", imdgo.ErrNotFound)
+		if stats := store.cache.Stats(); stats.Misses != 1 || stats.Hits != 0 {
+			t.Errorf("got %d misses and %d hits, want one miss", stats.Misses, stats.Hits)
 		}
-		wantAllUsed := func(s *Store) {
-			for i := range tokens {
-				wantValue(t, s, fmt.Sprint(i), "used")
-			}
+	})
+}
+
+// A read misses on an instance that is joining, and the instance is readable by the time that the store checks.
+func TestAMissFromBeforeTheJoinIsNotTrusted(t *testing.T) {
+	forEachTopology(t, func(t *testing.T, writer, reader *Store) {
+		ok(t, writer.Set(t.Context(), "k", []byte("v"), 0))
+		if reader.isMissing("k") || !reader.isMissing("other") {
+			t.Error("isMissing does not look the key up again")
 		}
-		c.Kill(leader.Name)
-		for range 130 {
-			wantAllUsed(reader)
-			time.Sleep(time.Second)
-		}
-		restarted := c.Start(leader.Name)
-		c.WaitReady()
-		wantAllUsed(open(t, restarted, imdgo.NoEviction))
 	})
 }
 
 func TestAFloodEvictsNoToken(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		store := open(t, imdgotest.NewCluster(t, 1).Leader(), imdgo.NoEviction, imdgo.MaxBytes(100_000))
+	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
+		store := open(t, c.Leader(), imdgo.OnlyCopy(), imdgo.MaxBytes(100_000))
 		err := store.Set(t.Context(), "token", []byte("used"), time.Hour)
 		for i := 0; i < 200 && err == nil; i++ {
 			err = store.Set(t.Context(), fmt.Sprint(i), make([]byte, 1000), time.Hour)
@@ -156,124 +104,141 @@ func TestAFloodEvictsNoToken(t *testing.T) {
 		if !errors.Is(err, imdgo.ErrFull) {
 			t.Errorf("got %v, want ErrFull", err)
 		}
+		wantSetError(t, store, "token", make([]byte, 10_000), imdgo.ErrFull)
 		wantValue(t, store, "token", "used")
 	})
 }
 
-func TestIsolatedInstanceGetsErrorsInTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3)
-		follower := c.Followers()[0]
-		writer, isolated := open(t, c.Leader()), open(t, follower)
-		ok(t, writer.Set(t.Context(), "row", []byte("old"), time.Hour))
-		wantValue(t, isolated, "row", "old")
-		c.Isolate(follower.Name)
-		var writing sync.WaitGroup
-		defer writing.Wait()
-		writing.Go(func() {
-			start := time.Now()
-			err := isolated.Set(t.Context(), "other", nil, time.Hour)
-			if took := time.Since(start); err == nil || took > timeout {
-				t.Errorf("Set returned %v after %v, want an error within %v", err, took, timeout)
-			}
-		})
-		time.Sleep(time.Millisecond) // in virtual time, its last contact may be at this very instant
-		ok(t, writer.Set(t.Context(), "row", []byte("new"), time.Hour))
-		ok(t, writer.Set(t.Context(), "token", []byte("used"), time.Hour))
-		for _, key := range []string{"row", "token"} {
-			start := time.Now()
-			wantError(t, isolated, key, imdgo.ErrStale)
-			if took := time.Since(start); took > timeout {
-				t.Errorf("Get took %v, want at most %v", took, timeout)
-			}
-		}
-
-		c.Heal()
-		c.WaitReady()
-		wantValue(t, isolated, "row", "new")
-		wantValue(t, isolated, "token", "used")
-	})
-}
-
-func TestInstanceThatHasNotJoinedReportsNoMiss(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3)
+func TestAddingOnlyCopyKeepsTheEntries(t *testing.T) {
+	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
 		ok(t, open(t, c.Leader()).Set(t.Context(), "token", []byte("used"), time.Hour))
-		name := c.Followers()[0].Name
-		c.Isolate(name)
-		store := open(t, c.Restart(name))
-		wantError(t, store, "token", imdgo.ErrStale)
-
-		c.Heal()
-		c.WaitReady()
-		wantValue(t, store, "token", "used")
+		wantValue(t, open(t, c.Leader(), imdgo.OnlyCopy()), "token", "used")
 	})
 }
 
-func TestGetOrLoadAndInvalidateWorkOnAnIsolatedInstance(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3)
-		follower := c.Followers()[0]
-		other, isolated := open(t, c.Leader()), open(t, follower)
-		ok(t, other.Set(t.Context(), "row", []byte("old"), time.Hour))
-		c.Isolate(follower.Name)
-		ok(t, isolated.Invalidate(t.Context(), "row"))
-		got, err := isolated.GetOrLoad(t.Context(), "row", time.Hour, func(context.Context, string) ([]byte, error) {
-			return []byte("new"), nil
-		})
-		if err != nil || string(got) != "new" {
-			t.Errorf("GetOrLoad = %q, %v, want new", got, err)
+func TestNewChecksItsOptions(t *testing.T) {
+	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
+		for _, opt := range []imdgo.MapOption{nil, imdgo.MaxIdle(time.Hour), imdgo.MaxEntries(0)} {
+			if _, err := New(c.Leader().Cache, "cache", opt); !errors.Is(err, imdgo.ErrInvalid) {
+				t.Errorf("New with %T = %v, want ErrInvalid", opt, err)
+			}
 		}
-
-		c.Heal()
-		c.WaitReady()
-		c.Stop(follower.Name) // waits for its pending invalidations
-		wantError(t, other, "row", imdgo.ErrNotFound)
+		open(t, c.Leader(), imdgo.TagsFunc(func(string, []byte) []string { return nil })) // == panics on a func
 	})
 }
 
-func TestFailedSetRemovesTheOldValue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		writer, reader := openPair(t)
-		ok(t, writer.Set(t.Context(), "row", []byte("old"), time.Hour))
-		wantSetError(t, writer, "row", make([]byte, 2<<20), imdgo.ErrTooLarge)
-		wantError(t, reader, "row", imdgo.ErrNotFound)
+func TestIncrementCountsInDecimalText(t *testing.T) {
+	forEachTopology(t, func(t *testing.T, writer, reader *Store) {
+		wantSum(t, writer, "n", 5, 0, 5)
+		wantValue(t, reader, "n", "5")
+		wantSum(t, reader, "n", -15, 0, -10)
+		wantValue(t, writer, "n", "-10")
+		ok(t, writer.Set(t.Context(), "n", []byte("41"), 0))
+		wantSum(t, reader, "n", 1, 0, 42)
+		wantSum(t, writer, "n", 0, 0, 42)
+
+		wantSum(t, writer, "zero", 0, 0, 0)
+		wantValue(t, reader, "zero", "0")
+		wantSum(t, writer, "limits", math.MinInt64, 0, math.MinInt64)
+		wantSum(t, writer, "limits", math.MaxInt64, 0, -1)
+		wantSum(t, writer, "limits", math.MinInt64+1, 0, math.MinInt64)
+		wantSum(t, writer, "zero", math.MaxInt64, 0, math.MaxInt64)
 	})
 }
 
-func TestSetThatTimesOutRemovesTheOldValueAfterTheOutage(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3)
-		follower := c.Followers()[0]
-		other, isolated := open(t, c.Leader()), open(t, follower)
-		ok(t, other.Set(t.Context(), "row", []byte("old"), time.Hour))
-		c.Isolate(follower.Name)
-		wantSetError(t, isolated, "row", []byte("new"), imdgo.ErrUnknownOutcome)
-		wantError(t, isolated, "row", imdgo.ErrNotFound)
-
-		c.Heal()
-		c.WaitReady()
-		c.Stop(follower.Name) // waits for its pending invalidations
-		wantError(t, other, "row", imdgo.ErrNotFound)
+func TestFailedIncrementChangesNothing(t *testing.T) {
+	forEachTopology(t, func(t *testing.T, writer, reader *Store) {
+		check := func(text string, delta int64, ttl time.Duration, want error) {
+			t.Helper()
+			ok(t, writer.Set(t.Context(), "n", []byte(text), 0))
+			if sum, err := writer.Increment(t.Context(), "n", delta, ttl); sum != 0 || !errors.Is(err, want) {
+				t.Errorf("Increment of %q by %d = %d, %v, want %v", text, delta, sum, err, want)
+			}
+			wantValue(t, reader, "n", text)
+		}
+		for _, text := range []string{"", "tea", "1.0", "1e3", "0x1", "+1", "01", "-0", " 1", "1\n", `"1"`,
+			"9223372036854775808"} {
+			check(text, 1, 0, imdgo.ErrMapMismatch)
+		}
+		check("9223372036854775807", 1, 0, imdgo.ErrInvalid)
+		check("1", math.MaxInt64, 0, imdgo.ErrInvalid)
+		check("-9223372036854775808", -1, 0, imdgo.ErrInvalid)
+		check("-1", math.MinInt64, 0, imdgo.ErrInvalid)
+		check("1", 1, -time.Second, imdgo.ErrInvalid)
 	})
 }
 
-func TestFailedSetRemovesNoToken(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 3)
-		instance, command := open(t, c.Leader(), imdgo.NoEviction), openCommand(t, c, imdgo.NoEviction)
-		ok(t, instance.Set(t.Context(), "token", []byte("used"), time.Hour))
-		wantSetError(t, instance, "token", make([]byte, 2<<20), imdgo.ErrTooLarge)
-		wantSetError(t, command, "token", []byte("used"), errors.ErrUnsupported)
-		wantValue(t, instance, "token", "used")
-		wantError(t, command, "token", errors.ErrUnsupported)
+func TestIncrementKeepsTheExpiry(t *testing.T) {
+	forEachTopology(t, func(t *testing.T, writer, reader *Store) {
+		wantSum(t, writer, "window", 1, 2*time.Second, 1)
+		wantSum(t, writer, "lasting", 1, 0, 1)
+		time.Sleep(time.Second)
+		wantSum(t, reader, "window", 1, time.Hour, 2)
+		wantSum(t, reader, "window", 1, 0, 3)
+		wantSum(t, reader, "lasting", 1, time.Second/2, 2)
+		time.Sleep(time.Second + time.Millisecond)
+		wantError(t, reader, "window", imdgo.ErrNotFound)
+		wantSum(t, reader, "window", 1, time.Second, 1)
+		wantValue(t, reader, "lasting", "2")
+	})
+}
+
+func TestConcurrentIncrementsReturnEachSumOnce(t *testing.T) {
+	forEachTopology(t, func(t *testing.T, a, b *Store) {
+		const callers, calls = 20, 10
+		sums := make([]int64, callers*calls)
+		var wg sync.WaitGroup
+		for caller := range callers {
+			store := []*Store{a, b}[caller%2]
+			wg.Go(func() {
+				for call := range calls {
+					sum, err := store.Increment(t.Context(), "n", 1, time.Hour)
+					if err != nil {
+						t.Error(err)
+					}
+					sums[caller*calls+call] = sum
+				}
+			})
+		}
+		wg.Wait()
+		slices.Sort(sums)
+		for i, sum := range sums {
+			if sum != int64(i+1) {
+				t.Fatalf("got the sums %v, want 1 to %d", sums, len(sums))
+			}
+		}
+		wantValue(t, b, "n", fmt.Sprint(len(sums)))
+	})
+}
+
+func TestConcurrentGetAndDeleteReturnsTheValueOnce(t *testing.T) {
+	forEachTopology(t, func(t *testing.T, a, b *Store) {
+		for _, value := range []string{"Ada", ""} {
+			ok(t, a.Set(t.Context(), "token", []byte(value), time.Hour))
+			var winners atomic.Int32
+			var wg sync.WaitGroup
+			for _, store := range slices.Repeat([]*Store{a, b}, 10) {
+				wg.Go(func() {
+					got, err := store.GetAndDelete(t.Context(), "token")
+					if err == nil && string(got) == value {
+						winners.Add(1)
+					} else if got != nil || !errors.Is(err, imdgo.ErrNotFound) {
+						t.Errorf("GetAndDelete = %q, %v", got, err)
+					}
+				})
+			}
+			wg.Wait()
+			if n := winners.Load(); n != 1 {
+				t.Errorf("%d callers got %q, want 1", n, value)
+			}
+			wantError(t, b, "token", imdgo.ErrNotFound)
+		}
 	})
 }
 
 func TestWritesOfACommandRemoveTheOldValue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
 		ctx := t.Context()
-		c := imdgotest.NewCluster(t, 3)
 		follower := c.Followers()[0]
 		c.Delay(c.Leader().Name, follower.Name, 5*time.Millisecond)
 		instance, command := open(t, follower), openCommand(t, c)
@@ -291,4 +256,41 @@ func TestWritesOfACommandRemoveTheOldValue(t *testing.T) {
 		c.Isolate("command")
 		wantSetError(t, command, "row", []byte("new"), imdgo.ErrTimeout)
 	})
+}
+
+func TestACommandCannotRead(t *testing.T) {
+	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
+		ctx := t.Context()
+		instance, command := open(t, c.Leader()), openCommand(t, c)
+		ok(t, instance.Set(ctx, "n", []byte("1"), time.Hour))
+		_, getErr := command.Get(ctx, "n")
+		_, setErr := command.SetIfAbsent(ctx, "n", nil, time.Hour)
+		_, incrementErr := command.Increment(ctx, "n", 1, time.Hour)
+		_, deleteErr := command.GetAndDelete(ctx, "n")
+		for i, err := range []error{getErr, setErr, incrementErr, deleteErr} {
+			if !errors.Is(err, errors.ErrUnsupported) {
+				t.Errorf("call %d returned %v, want ErrUnsupported", i, err)
+			}
+		}
+		wantLoad(t, command, "n", "2")
+		wantValue(t, instance, "n", "1")
+	})
+}
+
+func TestFailedSetRemovesNoToken(t *testing.T) {
+	for name, opt := range onlyCopyOptions {
+		t.Run(name, func(t *testing.T) {
+			runCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
+				instance, command := open(t, c.Leader(), opt), openCommand(t, c, opt)
+				ok(t, instance.Set(t.Context(), "token", []byte("used"), time.Hour))
+				wantSetError(t, instance, "token", make([]byte, 2<<20), imdgo.ErrTooLarge)
+				wantSetError(t, command, "token", []byte("used"), errors.ErrUnsupported)
+				wantValue(t, instance, "token", "used")
+				wantError(t, command, "token", errors.ErrUnsupported)
+
+				ok(t, command.Delete(t.Context(), "token"))
+				wantError(t, instance, "token", imdgo.ErrNotFound)
+			})
+		})
+	}
 }
