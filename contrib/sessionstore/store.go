@@ -1,55 +1,62 @@
-// Package sessionstore is an imdgo-backed store for github.com/alexedwards/scs, which shares
-// sessions among all instances of a service. It is an example, meant to be copied into your
-// program.
-//
-//	manager := scs.New()
-//	manager.Store, err = sessionstore.New(cache, 64<<20)
 package sessionstore
 
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
 )
 
-// Store implements scs.CtxStore and scs.IterableCtxStore. While the cluster has no quorum, its
-// methods return errors, which scs passes to the session manager's ErrorFunc.
-//
-// Calls for one session ignore the cancellation of their request, so that a logout cannot be skipped.
-// imdgo.WithTimeout limits them instead.
+// A Store holds sessions in a replicated map. It implements the interfaces Store, CtxStore and IterableCtxStore of scs.
+// It copies the data that it is given, and the data that it returns belongs to the caller. A Store is safe for
+// concurrent use.
 type Store struct {
 	sessions *imdgo.Map[string, []byte]
 }
 
-// New returns a Store that keeps up to maxBytes of sessions in the map named "sessions".
+// New returns a Store for the map of the given name, which it opens with [imdgo.OnlyCopy] and then opts. Give each
+// session manager a name of its own.
 //
-// Sessions are never evicted; once the map is full, new ones fail with [imdgo.ErrFull]. A flood of
-// visitors can therefore neither log users out nor crowd out the cache's other maps.
-func New(cache *imdgo.Cache, maxBytes int64) (*Store, error) {
-	// With WaitForAll, a login or a logout counts on every connected instance once it returns, and reads stay
-	// local. With MaxStaleness, an isolated instance stops accepting sessions after a second.
-	sessions, err := imdgo.OpenMap[string, []byte](cache, "sessions", imdgo.SchemaVersion(1),
-		imdgo.WaitForAll(), imdgo.MaxStaleness(time.Second), imdgo.NoEviction, imdgo.MaxBytes(maxBytes))
+// Sessions are never evicted, so pass [imdgo.MaxBytes], or a flood of visitors can take the memory of the cache's other
+// maps. Once the map is full, new sessions fail with [imdgo.ErrFull].
+//
+// The manager sets the expiry of each session, so a default TTL has no effect, and [imdgo.MaxIdle] is
+// [imdgo.ErrInvalid]. The other errors are those of [imdgo.OpenMap].
+func New(cache *imdgo.Cache, name string, opts ...imdgo.MapOption) (*Store, error) {
+	if slices.ContainsFunc(opts, isMaxIdle) {
+		return nil, fmt.Errorf("opening map %q: %w: MaxIdle: set the session manager's IdleTimeout instead",
+			name, imdgo.ErrInvalid)
+	}
+	defaults := []imdgo.MapOption{imdgo.OnlyCopy()}
+	sessions, err := imdgo.OpenMap[string, []byte](cache, name, append(defaults, opts...)...)
 	if err != nil {
 		return nil, err
 	}
 	return &Store{sessions}, nil
 }
 
-// FindCtx returns the data of the session identified by token. If the session does not exist or has
-// expired, found is false and err is nil.
+func isMaxIdle(opt imdgo.MapOption) bool {
+	_, ok := opt.(imdgo.MaxIdle)
+	return ok
+}
+
+// FindCtx returns the data of the session identified by token. If the session does not exist, has expired, or has
+// another [imdgo.SchemaVersion], found is false and err is nil.
 func (s *Store) FindCtx(ctx context.Context, token string) (data []byte, found bool, err error) {
 	entry, err := s.sessions.GetEntry(context.WithoutCancel(ctx), token)
-	if errors.Is(err, imdgo.ErrNotFound) {
+	// An error would fail each of the user's requests, even a new login, until the session expires.
+	hasOtherSchema := errors.Is(err, imdgo.ErrMapMismatch) && entry.Version != 0
+	if errors.Is(err, imdgo.ErrNotFound) || hasOtherSchema {
 		return nil, false, nil
 	}
 	return entry.Value, err == nil, err
 }
 
 // CommitCtx stores the session's data until expiry. If expiry is not in the future, it deletes the
-// session.
+// session. It fails like [imdgo.Map.Set].
 func (s *Store) CommitCtx(ctx context.Context, token string, data []byte, expiry time.Time) error {
 	ttl := time.Until(expiry)
 	if ttl <= 0 { // imdgo rejects a negative TTL, and 0 means no expiry
@@ -58,12 +65,12 @@ func (s *Store) CommitCtx(ctx context.Context, token string, data []byte, expiry
 	return s.sessions.Set(context.WithoutCancel(ctx), token, data, imdgo.TTL(ttl))
 }
 
-// DeleteCtx deletes the session, if it exists.
+// DeleteCtx deletes the session, if it exists. After an error, the session may still be valid.
 func (s *Store) DeleteCtx(ctx context.Context, token string) error {
 	return s.sessions.Delete(context.WithoutCancel(ctx), token)
 }
 
-// AllCtx returns the data of all sessions, keyed by token.
+// AllCtx returns the data of all sessions, keyed by token. It fails like [imdgo.Map.Snapshot].
 func (s *Store) AllCtx(ctx context.Context) (map[string][]byte, error) {
 	all := make(map[string][]byte)
 	for item, err := range s.sessions.Snapshot(ctx) {

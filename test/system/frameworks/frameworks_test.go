@@ -1,5 +1,5 @@
 // Package frameworks runs imdgo behind web frameworks that reuse the memory of a request: Gin its context, and Fiber
-// its strings.
+// its strings. It also runs the session store with scs itself.
 package frameworks
 
 import (
