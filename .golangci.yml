@@ -20,7 +20,7 @@ linters:
     rules:
       # Programs, tests and their helpers are above all layers.
       - linters: [depguard]
-        path: ^(bench|cmd|contrib|examples|internal/testutil|test)/|_test\.go$
+        path: ^(bench|cmd|contrib/(otel|prometheus)|examples|internal/testutil|test)/|_test\.go$
       # A deferred Close or RemoveAll is cleanup. Code that writes a file checks Close explicitly.
       - linters: [errcheck]
         source: ^\s*defer .*\.(Close|RemoveAll)\(
@@ -62,9 +62,13 @@ linters:
         top:
           deny:
             - pkg: github.com/inelpandzic/imdgo/admin
+            - pkg: github.com/inelpandzic/imdgo/contrib
             - pkg: github.com/inelpandzic/imdgo/imdgotest
             - pkg: github.com/inelpandzic/imdgo/internal/subprocess
             - pkg: github.com/inelpandzic/imdgo/internal/testutil
+        stores:
+          files: ["${config-path}/contrib/{cachestore,sessionstore}/*"]
+          allow: [$gostd, github.com/inelpandzic/imdgo$]
         root:
           files: [&engine "${config-path}/{eviction,forward,fsm,internal,monitor,snapshot}/**"]
           deny:
