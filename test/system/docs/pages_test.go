@@ -34,6 +34,8 @@ var imports = map[string]string{
 	"admin":        "github.com/inelpandzic/imdgo/admin",
 	"imdgotest":    "github.com/inelpandzic/imdgo/imdgotest",
 	"cachestore":   "github.com/inelpandzic/imdgo/contrib/cachestore",
+	"sessionstore": "github.com/inelpandzic/imdgo/contrib/sessionstore",
+	"memstore":     "github.com/alexedwards/scs/v2/memstore",
 	"ristretto":    "github.com/dgraph-io/ristretto/v2",
 	"groupcache":   "github.com/golang/groupcache",
 	"lru":          "github.com/hashicorp/golang-lru/v2",

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/alexedwards/scs/v2"
 	"github.com/dgraph-io/ristretto/v2"
 	"github.com/golang/groupcache"
 	"github.com/golang/protobuf/proto"
@@ -91,6 +92,7 @@ var (
 	rdb         *redis.Client
 	transaction func(*redis.Tx) error
 	client      rueidis.Client
+	manager     *scs.SessionManager
 )
 
 // imdgo.
