@@ -69,6 +69,11 @@ func TestSurvivorOfTwoKeepsServingItsEntries(t *testing.T) {
 		}
 
 		restarted := c.Start(victim.Name)
+		for range 1000 { // the survivor recovers the cluster meanwhile
+			wantValue(t, store, "0", "row")
+			wantValue(t, tokens, "0", "row")
+			time.Sleep(10 * time.Millisecond)
+		}
 		c.WaitReady()
 		wantPage(t, store)
 		wantPage(t, tokens)

@@ -109,7 +109,7 @@ func (s *Store) SetIfAbsent(ctx context.Context, key string, value []byte, ttl t
 
 // Increment atomically adds delta, which may be negative, to the number under key, and returns the sum, like INCRBY.
 // The number is decimal text, as [strconv.FormatInt] writes it, so Get can read it, and Set can reset it. A missing key
-// counts as 0, and gets the ttl. An existing entry keeps its expiry time, so a counter with a ttl counts a fixed window.
+// counts as 0, and gets the ttl. An existing entry keeps its expiry time, so a ttl makes a fixed window.
 //
 // Increment returns [imdgo.ErrMapMismatch] if the value is not such a number, and [imdgo.ErrInvalid] if the sum
 // overflows an int64. In both cases, nothing changes. After [imdgo.ErrUnknownOutcome], delta may have been added, so a
