@@ -209,8 +209,8 @@ func TestNewChecksItsOptions(t *testing.T) {
 	})
 }
 
-// forEachCrash runs a test in a cluster of n instances, after a crash of the leader, and after one of a follower. Ada has
-// logged in on the victim, and s holds the store of a survivor.
+// forEachCrash runs a test in a cluster of n instances, after a crash of the leader, and after one of a follower. Ada
+// has logged in on the victim, and s holds the store of a survivor.
 func forEachCrash(t *testing.T, n int, test func(s stores)) {
 	for _, role := range []string{"leader", "follower"} {
 		t.Run(role+" crashes", func(t *testing.T) {
