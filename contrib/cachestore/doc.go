@@ -24,13 +24,14 @@
 // the error, and also invalidates its keys: they miss on this instance immediately, and on the others once the cluster
 // is available. A store with OnlyCopy or [imdgo.NoEviction] never does that.
 //
-// Every call but GetOrLoad waits at most two seconds for the cluster. Writes ignore the cancellation and the deadline
-// of their context, so that a user cannot skip them by canceling a request.
+// On an instance, every call but GetOrLoad waits at most two seconds for the cluster. Writes ignore the cancellation
+// and the deadline of their context, so that a user cannot skip them by canceling a request.
 //
 // # Commands
 //
 // With [imdgo.WithClientMode], Delete, Clear, Invalidate and GetOrLoad work as in a Map. In a store that evicts, Set
-// removes its key, as if the value had been evicted. All other calls return [errors.ErrUnsupported].
+// removes its key, as if the value had been evicted. All other calls return [errors.ErrUnsupported]. A removal ignores
+// cancellation, and waits until the deadline of its context or, without one, for [imdgo.WithTimeout].
 //
 // [guide]: https://github.com/inelpandzic/imdgo/blob/main/docs/migration/cache-interface.md
 package cachestore

@@ -12,7 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// timeout limits a call's wait for the cluster. It must exceed the second that WaitForAll can take.
+// timeout limits an instance's wait for the cluster. It must exceed the second that WaitForAll can take.
 const timeout = 2 * time.Second
 
 // A Store holds serialized values in a replicated map. It copies the bytes that it is given, and those that it returns
@@ -22,7 +22,9 @@ type Store struct {
 	cache  *imdgo.Cache
 	name   string
 	values *imdgo.Map[string, []byte]
-	evicts bool // callers can reload any value
+
+	evicts    bool // callers can reload any value
+	isCommand bool // the cache is in client mode
 }
 
 // New returns a Store for the map of the given name, which it opens with [imdgo.WaitForAll], SchemaVersion(1) and then
@@ -40,7 +42,13 @@ func New(cache *imdgo.Cache, name string, opts ...imdgo.MapOption) (*Store, erro
 	if err != nil {
 		return nil, err
 	}
-	return &Store{cache: cache, name: name, values: values, evicts: !slices.ContainsFunc(opts, forbidsEviction)}, nil
+	return &Store{
+		cache:     cache,
+		name:      name,
+		values:    values,
+		evicts:    !slices.ContainsFunc(opts, forbidsEviction),
+		isCommand: errors.Is(cache.Readable(), errors.ErrUnsupported),
+	}, nil
 }
 
 func isMaxIdle(opt imdgo.MapOption) bool {
@@ -86,7 +94,7 @@ func (s *Store) isMissing(key string) bool {
 // If the write fails in a store that evicts, Set invalidates key, so that the old value is not served. An instance
 // still returns the write's error. A command can never store a value, so there Set succeeds if the invalidation does.
 func (s *Store) Set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
-	ctx, cancel := writeContext(ctx)
+	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
 	err := s.values.Set(ctx, key, value, imdgo.TTL(ttl))
 	if err == nil || !s.evicts {
@@ -101,7 +109,7 @@ func (s *Store) Set(ctx context.Context, key string, value []byte, ttl time.Dura
 
 // SetIfAbsent stores value unless key exists, and reports whether it did, like SETNX.
 func (s *Store) SetIfAbsent(ctx context.Context, key string, value []byte, ttl time.Duration) (bool, error) {
-	ctx, cancel := writeContext(ctx)
+	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
 	_, stored, err := s.values.SetIfAbsent(ctx, key, value, imdgo.TTL(ttl))
 	return stored, err
@@ -115,7 +123,7 @@ func (s *Store) SetIfAbsent(ctx context.Context, key string, value []byte, ttl t
 // overflows an int64. In both cases, nothing changes. After [imdgo.ErrUnknownOutcome], delta may have been added, so a
 // retry may count twice. In a store that evicts, a counter can restart at 0.
 func (s *Store) Increment(ctx context.Context, key string, delta int64, ttl time.Duration) (int64, error) {
-	ctx, cancel := writeContext(ctx)
+	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
 	sum, err := s.values.Update(ctx, key, func(old []byte, found bool) ([]byte, error) {
 		if !found {
@@ -150,9 +158,9 @@ func add(text string, delta int64) (int64, error) {
 
 // GetAndDelete removes key, and returns its value, or [imdgo.ErrNotFound], like GETDEL. Use it to redeem a code or a
 // token: among concurrent callers on any instances, exactly one gets the value. It needs a quorum even for a miss.
-// After [imdgo.ErrUnknownOutcome], treat the token as used.
+// After [imdgo.ErrUnknownOutcome], treat the token as used; see [imdgo.Map.GetAndDelete].
 func (s *Store) GetAndDelete(ctx context.Context, key string) ([]byte, error) {
-	ctx, cancel := writeContext(ctx)
+	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
 	value, found, err := s.values.GetAndDelete(ctx, key)
 	if err == nil && !found {
@@ -164,10 +172,10 @@ func (s *Store) GetAndDelete(ctx context.Context, key string) ([]byte, error) {
 // Delete removes keys, like DEL. A missing key is not an error. If the write fails in a store that evicts, Delete
 // invalidates the keys, and still returns the error.
 func (s *Store) Delete(ctx context.Context, keys ...string) error {
-	ctx, cancel := writeContext(ctx)
+	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
 	err := s.values.Delete(ctx, keys...)
-	if err == nil || !s.evicts {
+	if err == nil || !s.evicts || s.isCommand { // a command's removal is already an invalidation
 		return err
 	}
 	return errors.Join(err, s.values.Invalidate(ctx, keys...))
@@ -175,10 +183,10 @@ func (s *Store) Delete(ctx context.Context, keys ...string) error {
 
 // Clear is [Store.Delete] for all keys of this store, like FLUSHDB.
 func (s *Store) Clear(ctx context.Context) error {
-	ctx, cancel := writeContext(ctx)
+	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
 	err := s.values.Clear(ctx)
-	if err == nil || !s.evicts {
+	if err == nil || !s.evicts || s.isCommand { // a command's removal is already an invalidation
 		return err
 	}
 	return errors.Join(err, s.values.InvalidateAll(ctx))
@@ -194,11 +202,20 @@ func (s *Store) GetOrLoad(ctx context.Context, key string, ttl time.Duration,
 // Invalidate replaces Delete for the keys of [Store.GetOrLoad]. During an outage, an instance returns nil, and retries
 // in the background. A retry may also remove a newer value; see [imdgo.Map.Invalidate].
 func (s *Store) Invalidate(ctx context.Context, keys ...string) error {
-	ctx, cancel := writeContext(ctx)
+	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
 	return s.values.Invalidate(ctx, keys...)
 }
 
-func writeContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), timeout)
+// writeContext returns a context that the caller cannot cancel. A command keeps its own time limit, because it may have
+// to wait for DNS, and nothing retries its removals.
+func (s *Store) writeContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	detached := context.WithoutCancel(ctx)
+	if !s.isCommand {
+		return context.WithTimeout(detached, timeout)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(detached, deadline)
+	}
+	return detached, func() {} // imdgo.WithTimeout applies
 }

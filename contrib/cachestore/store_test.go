@@ -258,6 +258,24 @@ func TestWritesOfACommandRemoveTheOldValue(t *testing.T) {
 	})
 }
 
+func TestACommandWaitsAsLongAsItsCallerAllows(t *testing.T) {
+	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
+		instance, command := open(t, c.Leader()), openCommand(t, c)
+		withDeadline, cancel := context.WithTimeout(t.Context(), time.Minute)
+		cancel()
+		for outage, ctx := range map[time.Duration]context.Context{
+			5 * time.Second:  t.Context(), // within the default of WithTimeout
+			30 * time.Second: withDeadline,
+		} {
+			ok(t, instance.Set(t.Context(), "row", []byte("old"), time.Hour))
+			c.Isolate("command")
+			time.AfterFunc(outage, c.Heal)
+			ok(t, command.Delete(ctx, "row"))
+			wantError(t, instance, "row", imdgo.ErrNotFound)
+		}
+	})
+}
+
 func TestACommandCannotRead(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
 		ctx := t.Context()
