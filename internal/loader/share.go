@@ -6,6 +6,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/local"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -69,8 +70,27 @@ func (w *waiter) reliesOn(fl *flight) bool {
 // several queries per deadline, which slows it down further. The caller holds Group.mu.
 func (fl *flight) countRetry(now time.Time) {
 	fl.retries++
-	if fl.retries >= immediateRetries {
-		fl.nextRetry = now.Add(now.Sub(fl.fetch.start))
+	if fl.retries < immediateRetries {
+		return
+	}
+	g := fl.fetch.group
+	delay := now.Sub(fl.fetch.start)
+	fl.nextRetry = now.Add(delay)
+	panics.AfterFunc(g.store.Fail, delay, func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if !fl.hasEnded {
+			g.keys[fl.fetch.key(fl.Key)].wake(fl, false)
+		}
+	})
+}
+
+// resetRetries ends the back-off of a key once a load has returned in time: the source is not slow, so the loads that
+// are still running hang. The caller holds Group.mu.
+func (k *keyState) resetRetries() {
+	for _, fl := range k.flights {
+		fl.retries = 0
+		fl.nextRetry = time.Time{}
 	}
 }
 

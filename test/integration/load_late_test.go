@@ -148,15 +148,46 @@ func TestSlowQueryIsNotMultiplied(t *testing.T) {
 func TestCallerLoadsAfterThreeHungQueries(t *testing.T) {
 	withQuickLoads(t, "", func(t *testing.T, _ *fixture, _ string, m mapOf[int]) {
 		const deadline = 200 * time.Millisecond
-		release := make(chan struct{})
-		defer close(release)
 		for range 3 {
-			_, err := m.GetOrLoad(ctxWithin(deadline), "k", func(context.Context, string) (int, error) {
-				<-release
-				return 0, nil
-			})
+			_, err := m.GetOrLoad(ctxWithin(deadline), "k", hang(t))
 			wantErr(t, err, imdgo.ErrTimeout)
 		}
 		wantResults(t, result(m.GetOrLoad(ctxWithin(deadline), "k", loadAtOnce(1))), result(1, nil))
+	})
+}
+
+// hang returns a load function that ignores its context, and returns when the test ends.
+func hang(t *testing.T) func(context.Context, string) (int, error) {
+	return func(context.Context, string) (int, error) {
+		<-t.Context().Done()
+		return 0, nil
+	}
+}
+
+// The missing row is never cached, so each caller needs a query of its own beside the hung one.
+func TestQuickRetriesDoNotBackOff(t *testing.T) {
+	withQuickLoads(t, "", func(t *testing.T, _ *fixture, _ string, m mapOf[int]) {
+		const deadline = 200 * time.Millisecond
+		_, err := m.GetOrLoad(ctxWithin(deadline), "k", hang(t))
+		wantErr(t, err, imdgo.ErrTimeout)
+		noRow := func(context.Context, string) (int, error) { return 0, imdgo.ErrNotFound }
+		for range 10 {
+			_, err := m.GetOrLoad(ctxWithin(deadline), "k", noRow)
+			wantErr(t, err, imdgo.ErrNotFound)
+		}
+	})
+}
+
+// The fourth query starts after 3.5 s, so the back-off ends after 7 s. The last caller is late by then.
+func TestWaitingCallerLoadsWhenTheBackOffEnds(t *testing.T) {
+	withQuickLoads(t, "", func(t *testing.T, _ *fixture, _ string, m mapOf[int]) {
+		start := time.Now()
+		for range 4 {
+			_, err := m.GetOrLoad(ctxWithin(time.Second), "k", hang(t))
+			wantErr(t, err, imdgo.ErrTimeout)
+		}
+		wantResults(t,
+			result(m.GetOrLoad(ctxWithin(5*time.Second), "k", loadAtOnce(1))), result(1, nil),
+			time.Since(start).String(), "7s")
 	})
 }
