@@ -140,6 +140,8 @@ func failedResponse(addr string, err error) lifecycle.Response {
 		r.Outcome = lifecycle.Restarting
 	case errors.As(err, new(*rpc.TakenError)), errors.Is(err, rpc.ErrSelf), errors.Is(err, rpc.ErrDuplicateAddress):
 		r.Outcome = lifecycle.Taken
+	case errors.As(err, &foreign) && foreign.isUncertain: // it may run this node's cluster
+		r.Outcome = lifecycle.Silent
 	case isRejected && rejected.Reason == transport.WrongClusterName, errors.As(err, &foreign):
 		r.Outcome = lifecycle.Foreign
 		r.ID = foreign.id

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
+	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -103,7 +104,8 @@ func (ps *peers) acceptResponse(addr string, from rpc.Sender, r *ResponseHeader)
 	r.Incarnation = from.Incarnation
 	if !ps.sameDeployment(&r.Header) {
 		ps.observeForeignNode(&r.Header)
-		return &foreignNodeError{addr, r.id(), r.Seeds}
+		isUncertain := !discovery.KnownToDiffer(r.Seeds, ps.seedNames())
+		return &foreignNodeError{addr, r.id(), r.Seeds, isUncertain}
 	}
 	ps.compareSettings(&r.Header)
 	ps.cfg.Process.observeVersion(r.HighestVersion)

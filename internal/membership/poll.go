@@ -25,6 +25,8 @@ type foreignNodeError struct {
 	addr  string
 	id    transport.NodeID
 	seeds []string
+	// isUncertain is set if the seeds may be the same, because one of the two nodes has yet to resolve them.
+	isUncertain bool
 }
 
 func (e *foreignNodeError) Error() string {

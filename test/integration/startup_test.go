@@ -271,6 +271,32 @@ func TestEqualSeedsCauseNoWarning(t *testing.T) {
 	}
 }
 
+// A lateQualifier resolves addresses at once, but cannot qualify a name at first.
+type lateQualifier struct {
+	*fakeResolver
+	from time.Time
+}
+
+func (r lateQualifier) LookupCNAME(ctx context.Context, host string) (string, error) {
+	return podResolver{fakeResolver: r.fakeResolver, from: r.from}.LookupCNAME(ctx, host)
+}
+
+// Until the new pod has qualified the name, it cannot tell its own service from one in another namespace.
+func TestNewPodDoesNotIgnoreAPeerWhoseSeedsMayBeItsOwn(t *testing.T) {
+	runSite(t, "", func(t *testing.T, s *site) {
+		start := func(ip string, delay time.Duration) *imdgo.Cache {
+			return s.start(ip, imdgo.WithMembers("dns:shop"), imdgo.WithMinInstances(1),
+				imdgo.WithResolver(lateQualifier{s.dns, time.Now().Add(delay)}))
+		}
+		s.dns.set("shop", pod(1))
+		ok(t, start(pod(1), 0).Set("session", "Ada"))
+		s.dns.set("shop", pod(1), pod(2))
+		c := start(pod(2), 20*time.Second)
+		ok(t, c.WaitReady(ctxWithin(time.Minute)))
+		wantResults(t, result(c.Get("session")), result("Ada", true))
+	})
+}
+
 // A cache without members cannot miss a write, however long a debugger or a sleeping laptop has stopped it.
 func TestLocalCacheIsCurrentAfterAPause(t *testing.T) {
 	t.Parallel()
