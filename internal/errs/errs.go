@@ -118,6 +118,8 @@ func NotSent(err error) error {
 		return ErrClosed
 	case errors.Is(err, ErrQuorumLost):
 		return fmt.Errorf("%w: %w", ErrNoLeader, ErrQuorumLost)
+	case errors.Is(err, ErrNoCluster):
+		return fmt.Errorf("%w: %w", ErrNoLeader, ErrNoCluster)
 	case errors.Is(err, context.Canceled):
 		return ErrCanceled
 	}

@@ -20,7 +20,7 @@ type Counters struct {
 	Name         string
 	Hits, Misses counter
 	Writes       [math.MaxUint8 + 1]atomic.Uint64 // applied writes, with a slot for every possible command.Kind
-	Durations    atomic.Pointer[durations]        // the age-related options of the last handle that set any; nil if none did
+	Durations    atomic.Pointer[durations]        // the age-related options of the last handle that set any, or nil
 	Loads
 
 	Mismatches   counter                  // foreign values that reads and updates have found
