@@ -13,7 +13,7 @@ const CHECKS = [
   ['Quorum', 'quorum', () => `${voters().filter(m => !m.error).length} of ${voters().length} voters are reachable (quorum: ${quorum()})`],
   ['Leader', 'leader', () => (leader() ? leader().name : 'none')],
   ['Members', 'members', () => 'all reachable'],
-  ['Replicas', 'replicas', () => `at most ${int(Math.max(100, ...data.members.map(m => m.lag_entries)))} log entries behind`],
+  ['Replicas', 'replicas', () => `at most ${int(Math.max(100, ...data.members.filter(m => !m.error).map(m => m.lag_entries)))} log entries behind`],
   ['Partitions', 'partitions', () => (data.partitions.length ? 'all fully replicated' : 'not used')],
   ['Memory', 'memory', () => percent((100 * data.status.used_bytes) / data.status.budget_bytes) + ' of the budget is used'],
   ['Disk', 'disk', () => 'no errors'],

@@ -57,6 +57,20 @@ func TestFailuresWhileThePageIsOpen(t *testing.T) {
 	p.screenshot("state-lost")
 }
 
+func TestHealthIgnoresTheLagOfAnUnreachableMember(t *testing.T) {
+	c := imdgotest.NewCluster(t, 3)
+	cache := c.Node("n1").Cache
+	p := browse(t, serveConsole(t, cache), 1440, 900)
+	c.Kill("n3")
+	for i := range 200 {
+		check(t, cache.Set("greeting", i))
+	}
+	p.open("#members")
+	p.waitFor(`[...document.querySelectorAll('td[data-label=Lag]')].some(cell => parseInt(cell.innerText) >= 200)`)
+	p.open("#health")
+	p.waitForText("n3 is unreachable", "at most 100 log entries behind, among reachable members")
+}
+
 func TestFullMemory(t *testing.T) {
 	c, err := imdgo.New(imdgo.WithMemoryBytes(1 << 20))
 	check(t, err)
