@@ -50,6 +50,17 @@ export const PLOTS = [
     top: 100,
     floats: true,
   },
+  { id: 'loads', title: 'Loads', lines: () => [line(seriesOf('loads'))], text: rate, axis: count },
+  {
+    id: 'load-duration',
+    title: 'Load duration',
+    lines: () => [line(seriesOf('load_p50_seconds'), 'c1', 'p50'), line(seriesOf('load_p99_seconds'), 'c2', 'p99')],
+    text: duration,
+    axis: duration,
+    ticks: [0.01, 0.1, 1, 10],
+    zero: 0.001,
+  },
+  { id: 'invalidations', title: 'Invalidations', lines: () => [line(seriesOf('invalidations'))], text: rate, axis: count },
   { id: 'writes', title: 'Writes', lines: () => [line(seriesOf('writes'))], text: rate, axis: count },
   {
     id: 'latency',
@@ -61,6 +72,16 @@ export const PLOTS = [
     zero: 0.0001,
   },
   {
+    id: 'behind',
+    title: 'Maximum lag',
+    lines: () => [line(maxLag())],
+    text: v => (v < 100 ? '< 100 entries' : int(v) + ' entries'),
+    axis: count,
+    ticks: [100, 10000, 1e6],
+    zero: 10,
+  },
+  { id: 'entries', title: 'Entries', lines: () => [line(seriesOf('entries'))], text: count, axis: count },
+  {
     id: 'memory',
     title: 'Memory',
     lines: () => [line(seriesOf('used_bytes'))],
@@ -70,15 +91,6 @@ export const PLOTS = [
   },
   { id: 'evictions', title: 'Evicted', lines: () => [line(seriesOf('evictions'))], text: rate, axis: count },
   { id: 'expirations', title: 'Expired', lines: () => [line(seriesOf('expirations'))], text: rate, axis: count },
-  {
-    id: 'behind',
-    title: 'Maximum lag',
-    lines: () => [line(maxLag())],
-    text: v => (v < 100 ? '< 100 entries' : int(v) + ' entries'),
-    axis: count,
-    ticks: [100, 10000, 1e6],
-    zero: 10,
-  },
 ]
 
 /** mapPlots returns the plots of one map. */

@@ -89,6 +89,10 @@ func (s *Store) relayRemoval(r relay.Request) error {
 	if err := (remover{s.node, &s.Counters}).removeEverywhere(ctx, r); err != nil {
 		return err
 	}
+	s.Counters.Invalidations.Add(uint64(len(r.Keys) + len(r.Tags)))
+	if r.All {
+		s.Counters.Invalidations.Add(1)
+	}
 	s.node.Confirmations.Await(s.closing)
 	// Each of these ends the wait early, so the client must repeat its request.
 	if s.node.Outage() != 0 || s.node.Cluster() != cluster {

@@ -62,6 +62,8 @@ type CounterSet struct {
 	mu     sync.Mutex // guards byName
 	byName map[string]*Counters
 	Failed [numFailureReasons]atomic.Uint64 // failed writes, indexed by FailureReason
+	// Invalidations counts the keys, tags and whole maps that were invalidated through this node, also by clients.
+	Invalidations atomic.Uint64
 }
 
 // getOrCreate returns the counters of a map, and creates them if necessary.

@@ -35,6 +35,7 @@ func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 		return m.Wrap(op, err)
 	}
 	m.forget(keys...)
+	m.Store.Counters.Invalidations.Add(uint64(len(keys)))
 	return m.Wrap(op, m.awaitRemoval(ctx, ticket, m.IsReplicated() && len(keys) > 0))
 }
 
@@ -55,6 +56,7 @@ func (m *Map) InvalidateAll(ctx context.Context) (err error) {
 		return m.Wrap(op, err)
 	}
 	m.Store.ForgetAll(m.Name)
+	m.Store.Counters.Invalidations.Add(1)
 	return m.Wrap(op, m.awaitRemoval(ctx, ticket, m.IsReplicated()))
 }
 
@@ -104,6 +106,7 @@ func (s *Store) InvalidateTags(ctx context.Context, names []string) (applied boo
 		return false, errs.Wrap(op, "", err)
 	}
 	s.Observer.ForgetTags(command.NewTags(names))
+	s.Counters.Invalidations.Add(uint64(len(names)))
 	applied, err = s.awaitInvalidation(ctx, ticket, len(names) > 0)
 	return applied, errs.Wrap(op, "", err)
 }

@@ -80,11 +80,12 @@ func New(cfg *config.Config, store Store, counters *kv.CounterSet) *Status {
 		return ""
 	}}
 	st.Sampler = sampler.New(sampler.Config{
-		Metrics:  st.metrics,
-		Usage:    st.mapUsage,
-		Problems: st.localProblems,
-		Clock:    cfg.Clock,
-		Fail:     store.Fail,
+		Metrics:       st.metrics,
+		Invalidations: counters.Invalidations.Load,
+		Usage:         st.mapUsage,
+		Problems:      st.localProblems,
+		Clock:         cfg.Clock,
+		Fail:          store.Fail,
 	})
 	return st
 }
@@ -93,7 +94,7 @@ func New(cfg *config.Config, store Store, counters *kv.CounterSet) *Status {
 func (s *Status) mapUsage() []sampler.Usage {
 	var all []sampler.Usage
 	for _, m := range s.counters.All() {
-		u := sampler.Usage{Map: m.Name, Hits: m.Hits.Total(), Misses: m.Misses.Total()}
+		u := sampler.Usage{Map: m.Name, Hits: m.Hits.Total(), Misses: m.Misses.Total(), Loads: m.Latency.Read()}
 		for i := range m.Writes {
 			u.Writes += m.Writes[i].Load()
 		}

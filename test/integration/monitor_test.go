@@ -256,6 +256,54 @@ func TestHistoryShowsADeadLeader(t *testing.T) {
 	})
 }
 
+func TestHistoryShowsLoadsAndInvalidations(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		client := newClient(t, c)
+		ok(t, mapOn[string](t, c, "n1", "replicated").Set(ctx, "k", "v"))
+		ok(t, openPartitioned[string](t, c.Node("n1").Cache, "partitioned").Set(ctx, "k", "v"))
+		loading := mapOn[string](t, c, "n2", "rows")
+		member := mapOn[string](t, c, "n3", "rows")
+		job := open[string, string](t, client, "rows")
+		query := func(context.Context, string) (string, error) {
+			time.Sleep(20 * time.Millisecond)
+			return "row", nil
+		}
+		start := c.Clock().Node("n1").Now()
+		tick := time.NewTicker(100 * time.Millisecond)
+		defer tick.Stop()
+		for i := range 150 { // each makes one load and eight invalidations
+			<-tick.C
+			_, err := loading.GetOrLoad(ctx, fmt.Sprint(i), query)
+			ok(t, err)
+			ok(t, member.Invalidate(ctx, "a", "b"))
+			ok(t, member.InvalidateAll(ctx))
+			ok(t, c.Node("n3").Cache.InvalidateTags(ctx, "x", "y"))
+			ok(t, job.Invalidate(ctx, "a"))
+			ok(t, job.InvalidateAll(ctx))
+			ok(t, client.InvalidateTags(ctx, "x"))
+		}
+		means := make(map[string]float64)
+		for _, s := range manage.Of(c.Node("n1").Cache).History(start.Add(4*time.Second), start.Add(time.Hour), 0) {
+			for _, p := range s.Points {
+				means[s.Stat] += p.Mean / float64(len(s.Points))
+			}
+		}
+		for name, limits := range map[string][2]float64{
+			"loads":            {9.5, 10.5},
+			"invalidations":    {78, 82},
+			"load_p50_seconds": {0.010, 0.025},
+			"load_p99_seconds": {0.020, 0.025},
+			"entries":          {1.9, 3.1}, // the loaded row may be among them
+		} {
+			if got := means[name]; got < limits[0] || got > limits[1] {
+				t.Errorf("the mean of %s is %v, want it within %v", name, got, limits)
+			}
+		}
+	})
+}
+
 func problemNames(c *imdgo.Cache) string {
 	var names []string
 	for _, p := range c.Cluster().Problems() {

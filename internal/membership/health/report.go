@@ -68,14 +68,15 @@ type Replica struct {
 
 // Stats holds a node's statistics for operators. No decision depends on them.
 type Stats struct {
-	Used      int64          `msgpack:"used"`   // total memory that the cache uses on the node, in bytes
-	Budget    int64          `msgpack:"budget"` // the limit for Used
-	Rates     Rates          `msgpack:"rates"`
-	Latency   []uint64       `msgpack:"latency"` // write latencies of the last second; see metrics.Durations
-	Problems  []Problem      `msgpack:"problems"`
-	Checksums []Checksum     `msgpack:"checksums"` // the latest of each group on the node
-	Logs      []AppliedLog   `msgpack:"logs"`      // one per group; see compareLogs
-	Maps      map[string]Map `msgpack:"maps"`
+	Used        int64          `msgpack:"used"`   // total memory that the cache uses on the node, in bytes
+	Budget      int64          `msgpack:"budget"` // the limit for Used
+	Rates       Rates          `msgpack:"rates"`
+	Latency     []uint64       `msgpack:"latency"`     // write latencies of the last second; see metrics.Durations
+	LoadLatency []uint64       `msgpack:"loadLatency"` // likewise, of load functions
+	Problems    []Problem      `msgpack:"problems"`
+	Checksums   []Checksum     `msgpack:"checksums"` // the latest of each group on the node
+	Logs        []AppliedLog   `msgpack:"logs"`      // one per group; see compareLogs
+	Maps        map[string]Map `msgpack:"maps"`
 }
 
 // Problem is a problem that only the reporting node can detect; see monitor.Problem.
@@ -110,6 +111,10 @@ type Rates struct {
 	Writes      float64 `msgpack:"writes"`
 	Evictions   float64 `msgpack:"evictions"`
 	Expirations float64 `msgpack:"expirations"`
+
+	// Only for a whole node.
+	Loads         float64 `msgpack:"loads,omitempty"`         // calls of load functions
+	Invalidations float64 `msgpack:"invalidations,omitempty"` // keys, tags and whole maps
 }
 
 // Add adds o to r.
@@ -119,6 +124,8 @@ func (r *Rates) Add(o Rates) {
 	r.Writes += o.Writes
 	r.Evictions += o.Evictions
 	r.Expirations += o.Expirations
+	r.Loads += o.Loads
+	r.Invalidations += o.Invalidations
 }
 
 // Map holds one node's part of the statistics of a cache map: the calls made on that node, and the contents

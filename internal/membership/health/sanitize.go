@@ -81,9 +81,8 @@ func sanitizeStruct(v reflect.Value) {
 		}
 		return
 	case *Stats:
-		for i, n := range s.Latency {
-			s.Latency[i] = min(n, maxBucketCount)
-		}
+		clampBuckets(s.Latency)
+		clampBuckets(s.LoadLatency)
 		s.TruncateMaps()
 		s.Logs = s.Logs[:min(len(s.Logs), MaxPartitions+1)]
 	case *AppliedLog:
@@ -109,6 +108,12 @@ func sanitizeStruct(v reflect.Value) {
 	}
 	for i := range v.NumField() {
 		sanitize(v.Field(i))
+	}
+}
+
+func clampBuckets(counts []uint64) {
+	for i, n := range counts {
+		counts[i] = min(n, maxBucketCount)
 	}
 }
 

@@ -19,10 +19,11 @@ import (
 
 // hostileReports returns reports that no correct node would send.
 func hostileReports() []Report {
-	extreme := Rates{math.Inf(1), math.Inf(-1), math.NaN(), math.MaxFloat64, -math.MaxFloat64}
+	extreme := Rates{math.Inf(1), math.Inf(-1), math.NaN(), math.MaxFloat64, -math.MaxFloat64, math.NaN(),
+		math.Inf(1)}
 	return []Report{
 		{MemberInfo: MemberInfo{Zone: "\xff"}, Stats: &Stats{Rates: extreme, Latency: []uint64{math.MaxUint64},
-			Maps: map[string]Map{"\xff": {Rates: extreme}}}},
+			LoadLatency: []uint64{math.MaxUint64}, Maps: map[string]Map{"\xff": {Rates: extreme}}}},
 		{Events: []eventlog.Event{{At: time.Unix(math.MinInt64, 0)},
 			{At: time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC), Text: "\xff"}}},
 		{Stats: &Stats{Maps: map[string]Map{strings.Repeat("m", maxMapBytes): {}, "a": {}}}},
@@ -61,6 +62,11 @@ func TestReportsAreBoundedOnArrival(t *testing.T) {
 			t.Fatalf("report %d: %v", i, err)
 		}
 		checkBounded(t, &got)
+		for _, n := range slices.Concat(got.Stats.Latency, got.Stats.LoadLatency) {
+			if n > maxBucketCount {
+				t.Errorf("report %d has a bucket of %d, whose sums may overflow", i, n)
+			}
+		}
 		if len(got.Stats.Maps) > 1 {
 			t.Errorf("report %d has %d maps, which exceed the size limit", i, len(got.Stats.Maps))
 		}

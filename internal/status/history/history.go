@@ -14,8 +14,8 @@ const (
 	Length = time.Hour
 	// Interval is the time between two samples.
 	Interval = time.Second
-	// MaxSeries is the maximum number of series. Each takes up to 14 KiB.
-	MaxSeries = 120
+	// MaxSeries is the maximum number of series, enough for 30 members and 20 maps. Each takes up to 14 KiB.
+	MaxSeries = 165
 
 	maxSamples = int64(Length / Interval)
 	// maxBackwardStep is how many seconds the wall clock may step back. A larger step resets the history.

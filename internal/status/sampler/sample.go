@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/membership/health"
 	"github.com/inelpandzic/imdgo/internal/status/history"
 	"github.com/inelpandzic/imdgo/internal/telemetry/metrics"
@@ -20,9 +21,16 @@ func (s *Sampler) sample(table *health.Table) []history.Value {
 	add := func(name, scope string, value float64) {
 		values = append(values, history.Value{Name: history.Name{Stat: name, Scope: scope}, Number: value})
 	}
+	addQuantiles := func(operation string, latency metrics.Distribution) {
+		if latency.Count() > 0 {
+			add(operation+"_p50_seconds", "", latency.Quantile(0.5))
+			add(operation+"_p99_seconds", "", latency.Quantile(0.99))
+		}
+	}
 	var all health.Rates
 	var durations metrics.Durations
-	latency := durations.Read()
+	writes := durations.Read()
+	loads := durations.Read()
 	used := int64(0)
 	budget := int64(0)
 	for _, row := range table.Rows {
@@ -37,24 +45,24 @@ func (s *Sampler) sample(table *health.Table) []history.Value {
 		}
 		add("is_leader", row.NodeID, isLeader)
 		all.Add(member.Rates)
-		if len(member.Latency) == len(latency.Counts) {
-			latency.Merge(metrics.Distribution{Counts: member.Latency})
-		}
+		mergeCounts(&writes, member.Latency)
+		mergeCounts(&loads, member.LoadLatency)
 		used = max(used, member.Used)
 		budget = max(budget, member.Budget)
 		add("used_bytes", row.NodeID, float64(member.Used))
 	}
 	add("hits", "", all.Hits)
 	add("misses", "", all.Misses)
+	add("loads", "", all.Loads)
+	add("invalidations", "", all.Invalidations)
 	add("writes", "", all.Writes)
 	add("evictions", "", all.Evictions)
 	add("expirations", "", all.Expirations)
+	add("entries", "", float64(s.countEntries(table)))
 	add("used_bytes", "", float64(used))
 	add("budget_bytes", "", float64(budget))
-	if latency.Count() > 0 {
-		add("write_p50_seconds", "", latency.Quantile(0.5))
-		add("write_p99_seconds", "", latency.Quantile(0.99))
-	}
+	addQuantiles("load", loads)
+	addQuantiles("write", writes)
 	for _, name := range s.largestMaps(table) {
 		rates := table.Maps[name].Rates
 		add("map_hits", name, rates.Hits)
@@ -62,6 +70,23 @@ func (s *Sampler) sample(table *health.Table) []history.Value {
 		add("map_evictions", name, rates.Evictions)
 	}
 	return values
+}
+
+// mergeCounts adds a member's histogram to d, unless it has other buckets.
+func mergeCounts(d *metrics.Distribution, counts []uint64) {
+	if len(counts) == len(d.Counts) {
+		d.Merge(metrics.Distribution{Counts: counts})
+	}
+}
+
+// countEntries returns the number of entries in all maps. The table counts only those in partitions.
+func (s *Sampler) countEntries(table *health.Table) (n int) {
+	for _, info := range s.node.Maps() {
+		if !command.IsInternal(info.Name) {
+			n += info.Entries + table.Maps[info.Name].Entries
+		}
+	}
+	return n
 }
 
 // largestMaps returns the names of the maps with the most bytes.

@@ -22,6 +22,8 @@ type Config struct {
 	Metrics *metrics.Node
 	// Usage returns this node's per-map call counts since the process started.
 	Usage func() []Usage
+	// Invalidations returns the number of keys, tags and maps that were invalidated through this node.
+	Invalidations func() uint64
 	// Problems returns this node's problems, with an empty NodeID.
 	Problems func() []monitor.Problem
 	Clock    clock.Source
@@ -33,7 +35,8 @@ type Config struct {
 type Usage struct {
 	Map                  string
 	Hits, Misses, Writes uint64
-	MaxIdle              time.Duration // the MaxIdle option with which this process opened the map, or 0
+	Loads                metrics.Distribution // the durations of the load function's calls
+	MaxIdle              time.Duration        // the MaxIdle option with which this process opened the map, or 0
 }
 
 // Sampler samples the statistics of this node and its cluster.

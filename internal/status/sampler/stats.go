@@ -12,23 +12,27 @@ import (
 
 // counters is a snapshot of a node's counters.
 type counters struct {
-	at     time.Time
-	usage  map[string]Usage
-	maps   map[string]health.Map // covers only the groups that this node leads
-	writes metrics.Distribution
+	at            time.Time
+	usage         map[string]Usage
+	maps          map[string]health.Map // covers only the groups that this node leads
+	writes        metrics.Distribution
+	loads         metrics.Distribution
+	invalidations uint64
 }
 
 // readCounters returns the current counters.
 func (s *Sampler) readCounters() counters {
 	c := counters{
-		at:     time.Now(),
-		usage:  make(map[string]Usage),
-		maps:   make(map[string]health.Map),
-		writes: s.cfg.Metrics.LeaderWrites.Read(),
+		at:            time.Now(),
+		usage:         make(map[string]Usage),
+		maps:          make(map[string]health.Map),
+		writes:        s.cfg.Metrics.LeaderWrites.Read(),
+		invalidations: s.cfg.Invalidations(),
 	}
 	c.writes.Merge(s.cfg.Metrics.FollowerWrites.Read())
 	for _, u := range s.cfg.Usage() {
 		c.usage[u.Map] = u
+		c.loads.Merge(u.Loads)
 	}
 	for i, g := range s.node.Monitor.Groups() {
 		r := g.Replica()
@@ -89,6 +93,12 @@ func (s *Sampler) measure() *health.Stats {
 	if r.Rates.Writes > 0 {
 		r.Latency = latency.Counts
 	}
+	loads := now.loads.Since(previous.loads)
+	r.Rates.Loads = float64(loads.Count()) / seconds
+	if r.Rates.Loads > 0 {
+		r.LoadLatency = loads.Counts
+	}
+	r.Rates.Invalidations = rate(now.invalidations, previous.invalidations)
 	exists := make(map[string]bool)
 	for _, info := range s.node.Maps() {
 		exists[info.Name] = true

@@ -1,0 +1,77 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+)
+
+// waitForCaption waits until the caption of a plot matches a JavaScript regular expression.
+func (p *page) waitForCaption(plot, pattern string) {
+	p.Helper()
+	p.waitFor(fmt.Sprintf(`/^%s$/.test(document.querySelector('#plot-%s')?.previousElementSibling.innerText
+		.replace(/\s+/g, ' '))`, pattern, plot))
+}
+
+// waitForLine waits until a plot has a line in its upper half. Only lines are both opaque and colored.
+func (p *page) waitForLine(plot string) {
+	p.Helper()
+	p.waitFor(fmt.Sprintf(`(c => c.getContext('2d').getImageData(0, 0, c.width, c.height / 2).data
+		.some((red, i, rgba) => i %% 4 === 0 && rgba[i + 3] > 200 && rgba[i + 2] - red > 60)
+		)(document.querySelector('#plot-%s'))`, plot))
+}
+
+// repeat calls f every 10 ms until the test finishes.
+func repeat(t *testing.T, f func(ctx context.Context, i int)) {
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() {
+		for i := 0; t.Context().Err() == nil; i++ {
+			f(t.Context(), i)
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
+}
+
+// One member serves the page, another loads, and the third invalidates.
+func TestOverviewPlotsLoadsAndInvalidations(t *testing.T) {
+	c := imdgotest.NewCluster(t, 3)
+	open := func(node string) *imdgo.Map[int, float64] {
+		m, err := imdgo.OpenMap[int, float64](c.Node(node).Cache, "prices")
+		check(t, err)
+		return m
+	}
+	loading := open("n2")
+	invalidating := open("n3")
+	check(t, loading.Set(t.Context(), -1, 1))
+	p := browse(t, serveConsole(t, c.Node("n1").Cache), 1440, 900)
+	p.open("")
+	p.waitForCaption("entries", "Entries 1")
+	p.waitForLine("entries")
+	p.waitForCaption("loads", `Loads 0\/s`)
+	p.waitForCaption("load-duration", "Load duration p50 – p99 –")
+	p.waitForCaption("invalidations", `Invalidations 0\/s`)
+
+	// Errors are ignored, because the plots show whether the calls work.
+	repeat(t, func(ctx context.Context, i int) {
+		_, _ = loading.GetOrLoad(ctx, i, func(context.Context, int) (float64, error) {
+			time.Sleep(110 * time.Millisecond)
+			return 1, nil
+		})
+	})
+	p.waitForCaption("loads", `Loads [1-9][.\d]*\/s`)
+	p.waitForCaption("load-duration", `Load duration p50 1\d\d ms p99 2\d\d ms`) // the bucket from 100 to 250 ms
+	p.waitForLine("loads")
+	p.waitForLine("load-duration")
+	p.waitForCaption("invalidations", `Invalidations 0\/s`)
+
+	repeat(t, func(ctx context.Context, i int) { _ = invalidating.Invalidate(ctx, i) })
+	p.waitForCaption("invalidations", `Invalidations [1-9][.\d]*\/s`)
+	p.waitForLine("invalidations")
+	p.screenshot("state-loading")
+}
