@@ -11,10 +11,12 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/admin"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // ShopCommand is the hidden subcommand of the processes behind "imdgo demo -console". Its arguments are the
@@ -93,28 +95,51 @@ type item struct {
 	Stock int
 }
 
-// runWorkload simulates a shop with a fluctuating number of customers until ctx is done.
-func runWorkload(ctx context.Context, cache *imdgo.Cache) error {
+// shop is a service that keeps its sessions in the cache, and caches everything else from a simulated database. It
+// ignores errors, which the console reports.
+type shop struct {
+	sessions *imdgo.Map[string, session]
+	pages    *imdgo.Map[string, string]
+	prices   *imdgo.Map[int, float64]
+	catalog  *imdgo.PartitionedMap[string, item]
+}
+
+func openShop(cache *imdgo.Cache) (*shop, error) {
 	sessions, err := imdgo.OpenMap[string, session](cache, "sessions", imdgo.TTL(2*time.Minute), imdgo.SchemaVersion(1))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	pages, err := imdgo.OpenMap[string, string](cache, "pages", imdgo.TTL(10*time.Minute), imdgo.MaxBytes(4<<20))
 	if err != nil {
-		return err
+		return nil, err
 	}
-	prices, err := imdgo.OpenMap[int, float64](cache, "prices", imdgo.MaxEntries(2000), imdgo.LRU)
+	prices, err := imdgo.OpenMap[int, float64](cache, "prices", imdgo.TTL(time.Hour), imdgo.MaxEntries(2000), imdgo.LRU)
+	if err != nil {
+		return nil, err
+	}
+	catalog, err := imdgo.OpenPartitionedMap[string, item](cache, "catalog", imdgo.TTL(time.Hour))
+	if err != nil {
+		return nil, err
+	}
+	return &shop{sessions, pages, prices, catalog}, nil
+}
+
+// runWorkload simulates a shop with a fluctuating number of customers until ctx is done.
+func runWorkload(ctx context.Context, cache *imdgo.Cache) error {
+	s, err := openShop(cache)
 	if err != nil {
 		return err
 	}
-	catalog, err := imdgo.OpenPartitionedMap[string, item](cache, "catalog")
-	if err != nil {
-		return err
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	serve := func(handle func(context.Context)) {
+		requests.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			handle(ctx)
+		})
 	}
-	users := []string{"Ada Okafor", "Bob Lindqvist", "Chiara Moretti", "Dev Raman", "Eun-ji Park"}
-	page := strings.Repeat("<li>Kettle</li>", 150)
-	const step = 20 * time.Millisecond
-	tick := time.NewTicker(step)
+	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for {
 		select {
@@ -123,23 +148,59 @@ func runWorkload(ctx context.Context, cache *imdgo.Cache) error {
 		case <-tick.C:
 		}
 		seconds := float64(time.Now().UnixMilli()) / 1000
-		customers := int(6 * (1.2 + math.Sin(seconds/40) + 0.4*math.Sin(seconds/7) + 0.3*rand.Float64()))
-		// Errors are ignored, as they would be with a database behind the cache.
-		callCtx, cancel := context.WithTimeout(ctx, time.Second)
-		id := rand.IntN(8000)
-		_ = sessions.Set(callCtx, fmt.Sprintf("s-%04x", id),
-			session{users[id%len(users)], []string{"buyer"}, map[string]int{"kettle": id % 3}, time.Now().UTC()})
-		_ = prices.Set(callCtx, 1000+rand.IntN(2500), 9.5+float64(id%90))
-		_ = catalog.Set(callCtx, fmt.Sprint("p-", rand.IntN(5000)), item{"Kettle", 19.5, id})
-		_, _ = catalog.Get(callCtx, fmt.Sprint("p-", rand.IntN(5500)))
-		for range customers {
-			sessions.Get(fmt.Sprintf("s-%04x", int(math.Abs(rand.NormFloat64()*2500))))
-			prices.Get(1000 + int(math.Abs(rand.NormFloat64()*900)))
-			path := fmt.Sprint("/product/", int(math.Abs(rand.NormFloat64()*900)))
-			if _, ok := pages.Get(path); !ok {
-				_ = pages.Set(callCtx, path, page)
-			}
+		customers := 6 + 2*math.Sin(seconds/40) + math.Sin(seconds/7) + rand.Float64()
+		for range int(customers) {
+			serve(s.showProduct)
 		}
-		cancel()
+		if rand.Float64() < customers/20 {
+			serve(s.logIn)
+		}
+		if rand.Float64() < 0.1+0.06*math.Sin(seconds/17) {
+			serve(s.changePrice)
+		}
 	}
+}
+
+// pickProduct returns the ID of a product. Those with low IDs are popular.
+func pickProduct() int { return int(rand.ExpFloat64() * 400) }
+
+func pickSession() string { return fmt.Sprintf("s-%04x", rand.IntN(1500)) }
+
+func pagePath(product int) string { return fmt.Sprint("/product/", product) }
+
+func (s *shop) showProduct(ctx context.Context) {
+	id := pickProduct()
+	s.sessions.Get(pickSession())
+	_, _ = s.prices.GetOrLoad(ctx, id, func(ctx context.Context, _ int) (float64, error) {
+		return 9.5 + float64(rand.IntN(90)), simulateQuery(ctx, 4*time.Millisecond)
+	})
+	_, _ = s.pages.GetOrLoad(ctx, pagePath(id), func(ctx context.Context, _ string) (string, error) {
+		return strings.Repeat("<li>Kettle</li>", 150), simulateQuery(ctx, 30*time.Millisecond)
+	})
+	if rand.IntN(10) > 0 { // few customers open the details
+		return
+	}
+	_, _ = s.catalog.GetOrLoad(ctx, fmt.Sprint("p-", id), func(ctx context.Context, _ string) (item, error) {
+		return item{"Kettle", 19.5, rand.IntN(100)}, simulateQuery(ctx, 8*time.Millisecond)
+	})
+}
+
+func (s *shop) logIn(ctx context.Context) {
+	users := []string{"Ada Okafor", "Bob Lindqvist", "Chiara Moretti", "Dev Raman", "Eun-ji Park"}
+	cart := map[string]int{"kettle": rand.IntN(3)}
+	_ = s.sessions.Set(ctx, pickSession(),
+		session{users[rand.IntN(len(users))], []string{"buyer"}, cart, time.Now().UTC()})
+}
+
+// changePrice invalidates a price, and then the page that shows it.
+func (s *shop) changePrice(ctx context.Context) {
+	id := pickProduct()
+	_ = s.prices.Invalidate(ctx, id)
+	_ = s.pages.Invalidate(ctx, pagePath(id))
+}
+
+// simulateQuery takes between one and two times the given duration.
+func simulateQuery(ctx context.Context, least time.Duration) error {
+	wait.Sleep(ctx, least+rand.N(least))
+	return ctx.Err()
 }
