@@ -16,7 +16,7 @@ import (
 const (
 	// memoryBudget is each node's memory budget, in bytes.
 	memoryBudget = 16 << 20
-	// demoTimeout bounds the whole demo, which takes about ten seconds on an idle machine. No check depends
+	// demoTimeout bounds the whole demo, which takes under ten seconds on an idle machine. No check depends
 	// on timing.
 	demoTimeout = 3 * time.Minute
 )
@@ -36,8 +36,8 @@ func Run(ctx context.Context) {
 	defer time.AfterFunc(demoTimeout, func() { d.abort("The demo did not finish within %v.", demoTimeout) }).Stop()
 	defer context.AfterFunc(ctx, func() { d.abort("The demo was interrupted.") })()
 	start := time.Now()
-	fmt.Fprintln(d.out, "Three processes on this machine share a cache. ✓ marks a passed check.")
 	d.bootstrap()
+	d.changePrice()
 	d.replicate()
 	d.failOver()
 	d.expire()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -22,6 +23,8 @@ type Node struct {
 	cache       *imdgo.Cache
 	entries     *imdgo.Map[string, string]
 	partitioned *imdgo.PartitionedMap[string, string]
+	prices      *imdgo.Map[string, string]
+	plainPrices sync.Map // the cache that prices replaces
 }
 
 // Write is an entry to store. A TTL of 0 means no expiry.
@@ -58,7 +61,11 @@ func ServeNode(ctx context.Context, addrs []string) (err error) {
 	if err != nil {
 		return err
 	}
-	return subprocess.Serve(ctx, &Node{cache, entries, partitioned})
+	prices, err := imdgo.OpenMap[string, string](cache, "prices", imdgo.TTL(time.Hour))
+	if err != nil {
+		return err
+	}
+	return subprocess.Serve(ctx, &Node{cache: cache, entries: entries, partitioned: partitioned, prices: prices})
 }
 
 // Ready waits until this node has applied all previously acknowledged writes.

@@ -22,12 +22,11 @@ const (
 
 // bootstrap starts the nodes.
 func (d *demo) bootstrap() {
-	fmt.Fprintln(d.out, "\n1. Three processes start and form a cluster.")
+	fmt.Fprintln(d.out, "Three processes start on this machine. ✓ marks a passed check.")
 	addrs, err := subprocess.FreeAddrs(3)
 	if err != nil {
 		d.abort("%v", err)
 	}
-	start := time.Now()
 	for i, addr := range addrs {
 		p := &process{name: fmt.Sprintf("node %d", i+1), args: append([]string{NodeCommand, addr}, addrs...)}
 		d.start(p)
@@ -35,8 +34,6 @@ func (d *demo) bootstrap() {
 		fmt.Fprintf(d.out, "   %s  %s  process %d\n", p.name, addr, p.Cmd.Process.Pid)
 	}
 	d.waitReady()
-	d.check(true, "All are ready after %v, and the leader is %s.",
-		roundDuration(time.Since(start)), d.leader(d.nodes).name)
 }
 
 func (d *demo) start(p *process) {
@@ -78,7 +75,7 @@ func (d *demo) stats(p *process) (s imdgo.Stats) {
 
 // replicate writes on one node and reads on all of them.
 func (d *demo) replicate() {
-	var latency [1000]time.Duration
+	var latency [500]time.Duration
 	writer := d.nodes[0]
 	fmt.Fprintf(d.out, "\n2. %s writes %d entries. Every node reads them from its own memory.\n",
 		writer.name, len(latency))
@@ -138,7 +135,7 @@ func (d *demo) verify(crashes int) (readLatency time.Duration) {
 
 // failOver kills and restarts the leader while the other nodes write.
 func (d *demo) failOver() {
-	const phase = 700 * time.Millisecond // long enough for a few sparkline columns
+	const phase = 500 * time.Millisecond // long enough for a few sparkline columns
 	victim := d.leader(d.nodes)
 	others := slices.DeleteFunc(slices.Clone(d.nodes), func(p *process) bool { return p == victim })
 	fmt.Fprintf(d.out, "\n3. The leader, %s, is killed with SIGKILL while %s and %s write.\n", victim.name,
@@ -227,7 +224,7 @@ func (d *demo) expire() {
 
 // fill writes twice as much as the memory budget.
 func (d *demo) fill() {
-	const size, callers = 8 << 10, 12
+	const size, callers = 16 << 10, 12
 	const count = 2 * memoryBudget / size
 	fmt.Fprintf(d.out, "\n5. The nodes write %d MiB. Each has a memory budget of %d MiB.\n", size*count>>20,
 		memoryBudget>>20)
@@ -259,7 +256,7 @@ func (d *demo) fill() {
 	})
 	d.check(overBudget == 0, "%d of %d measurements were over the budget. The maximum was %.1f MiB.", overBudget, count,
 		float64(peak)/(1<<20))
-	d.compare(int(d.writes.Load()) + count)
+	d.compare(1 + int(d.writes.Load()) + count) // the first entry is the price
 }
 
 // compare compares the nodes' state hashes. written is the number of entries written so far.
