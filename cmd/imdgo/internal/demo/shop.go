@@ -164,7 +164,7 @@ func runWorkload(ctx context.Context, cache *imdgo.Cache) error {
 // pickProduct returns the ID of a product. Those with low IDs are popular.
 func pickProduct() int { return int(rand.ExpFloat64() * 400) }
 
-func pickSession() string { return fmt.Sprintf("s-%04x", rand.IntN(1500)) }
+func pickSession() string { return fmt.Sprintf("s-%04x", rand.IntN(2000)) }
 
 func pagePath(product int) string { return fmt.Sprint("/product/", product) }
 
@@ -175,7 +175,7 @@ func (s *shop) showProduct(ctx context.Context) {
 		return 9.5 + float64(rand.IntN(90)), simulateQuery(ctx, 4*time.Millisecond)
 	})
 	_, _ = s.pages.GetOrLoad(ctx, pagePath(id), func(ctx context.Context, _ string) (string, error) {
-		return strings.Repeat("<li>Kettle</li>", 150), simulateQuery(ctx, 30*time.Millisecond)
+		return strings.Repeat("<li>Kettle</li>", 150), simulateQuery(ctx, 15*time.Millisecond)
 	})
 	if rand.IntN(10) > 0 { // few customers open the details
 		return
@@ -199,8 +199,8 @@ func (s *shop) changePrice(ctx context.Context) {
 	_ = s.pages.Invalidate(ctx, pagePath(id))
 }
 
-// simulateQuery takes between one and two times the given duration.
+// simulateQuery takes at least the given duration, and twice as long on average.
 func simulateQuery(ctx context.Context, least time.Duration) error {
-	wait.Sleep(ctx, least+rand.N(least))
+	wait.Sleep(ctx, time.Duration(float64(least)*(1+rand.ExpFloat64())))
 	return ctx.Err()
 }
