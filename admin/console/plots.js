@@ -52,8 +52,8 @@ export const PLOTS = [
   },
   { id: 'loads', title: 'Loads', lines: () => [line(seriesOf('loads'))], text: rate, axis: count },
   {
-    id: 'load-duration',
-    title: 'Load duration',
+    id: 'load-latency',
+    title: 'Load latency',
     lines: () => [line(seriesOf('load_p50_seconds'), 'c1', 'p50'), line(seriesOf('load_p99_seconds'), 'c2', 'p99')],
     text: duration,
     axis: duration,
@@ -185,6 +185,7 @@ function draw(canvas, p, colors) {
   const g = canvas.getContext('2d')
   g.setTransform(scale, 0, 0, scale, 0, 0)
   g.clearRect(0, 0, width, height)
+  g.lineJoin = 'round' // a miter overshoots a sharp peak
   g.font = '10.5px ' + getComputedStyle(document.body).fontFamily
   const lines = p.lines()
   const { seconds, step, tick } = range()

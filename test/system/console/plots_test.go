@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
+
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
@@ -21,9 +23,12 @@ func (p *page) waitForCaption(plot, pattern string) {
 // waitForLine waits until a plot has a line in its upper half. Only lines are both opaque and colored.
 func (p *page) waitForLine(plot string) {
 	p.Helper()
-	p.waitFor(fmt.Sprintf(`(c => c.getContext('2d').getImageData(0, 0, c.width, c.height / 2).data
-		.some((red, i, rgba) => i %% 4 === 0 && rgba[i + 3] > 200 && rgba[i + 2] - red > 60)
-		)(document.querySelector('#plot-%s'))`, plot))
+	p.waitFor(fmt.Sprintf(`(plot => {
+		const copy = new OffscreenCanvas(plot.width, plot.height).getContext('2d') // repeated reads log a warning
+		copy.drawImage(plot, 0, 0)
+		const rgba = copy.getImageData(0, 0, plot.width, plot.height / 2).data
+		return rgba.some((red, i) => i %% 4 === 0 && rgba[i + 3] > 200 && rgba[i + 2] - red > 60)
+	})(document.querySelector('#plot-%s'))`, plot))
 }
 
 // repeat calls f every 10 ms until the test finishes.
@@ -54,7 +59,7 @@ func TestOverviewPlotsLoadsAndInvalidations(t *testing.T) {
 	p.waitForCaption("entries", "Entries 1")
 	p.waitForLine("entries")
 	p.waitForCaption("loads", `Loads 0\/s`)
-	p.waitForCaption("load-duration", "Load duration p50 – p99 –")
+	p.waitForCaption("load-latency", "Load latency p50 – p99 –")
 	p.waitForCaption("invalidations", `Invalidations 0\/s`)
 
 	// Errors are ignored, because the plots show whether the calls work.
@@ -65,13 +70,20 @@ func TestOverviewPlotsLoadsAndInvalidations(t *testing.T) {
 		})
 	})
 	p.waitForCaption("loads", `Loads [1-9][.\d]*\/s`)
-	p.waitForCaption("load-duration", `Load duration p50 1\d\d ms p99 2\d\d ms`) // the bucket from 100 to 250 ms
+	p.waitForCaption("load-latency", `Load latency p50 1\d\d ms p99 2\d\d ms`) // the bucket from 100 to 250 ms
 	p.waitForLine("loads")
-	p.waitForLine("load-duration")
+	p.waitForLine("load-latency")
 	p.waitForCaption("invalidations", `Invalidations 0\/s`)
 
 	repeat(t, func(ctx context.Context, i int) { _ = invalidating.Invalidate(ctx, i) })
 	p.waitForCaption("invalidations", `Invalidations [1-9][.\d]*\/s`)
 	p.waitForLine("invalidations")
+	// The longest caption must show both of its values.
+	for _, width := range widths {
+		p.run(chromedp.EmulateViewport(width, 800))
+		p.waitFor(fmt.Sprint("innerWidth === ", width))
+		p.waitFor(`(c => c.scrollWidth <= c.clientWidth && c.scrollHeight <= c.clientHeight
+			)(document.querySelector('#plot-load-latency').previousElementSibling)`)
+	}
 	p.screenshot("state-loading")
 }
