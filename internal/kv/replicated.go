@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -15,7 +16,7 @@ import (
 // Replicated is a map whose entries are held by every node.
 type Replicated struct{ Map }
 
-// OpenReplicated opens a replicated map. It waits for other nodes only in [Store.freeName].
+// OpenReplicated opens a replicated map. It waits for other nodes only in [Store.freeName] and [Map.startReadLease].
 func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Replicated, error) {
 	m, err := newMap(s, name, schema, opts)
 	if err != nil {
@@ -36,9 +37,25 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 	m.local = newReplicatedShard(s, table, m.Target, m.opened)
 	m.finishOpen(&singleShard{m.local})
 	if m.guarantee.Bounded {
-		s.node.Reads.KeepCurrent(m.guarantee.Staleness)
+		m.startReadLease()
 	}
 	return &Replicated{m}, nil
+}
+
+// firstLeaseTimeout is how long opening a map waits for its read lease.
+const firstLeaseTimeout = 100 * time.Millisecond
+
+// startReadLease makes the node keep a read lease for the map's MaxStaleness. A node that is already serving waits
+// briefly for the first one, because Get misses until then, which for a session is a logout.
+func (m *Map) startReadLease() {
+	n := m.Store.node
+	n.Reads.KeepCurrent(m.guarantee.Staleness)
+	if !n.IsServing() || n.Outage() != 0 || m.isCurrent() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(m.Store.closing, firstLeaseTimeout)
+	defer cancel()
+	_ = n.Reads.Barrier(ctx) // on error, the renewals keep trying
 }
 
 // Len returns the number of entries on this node.

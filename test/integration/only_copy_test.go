@@ -263,3 +263,18 @@ func TestMinInstancesDecidesTheStalenessOfOnlyCopy(t *testing.T) {
 		})
 	}
 }
+
+// The instance has had no reason to confirm that its replica is current.
+func TestGetFindsASessionRightAfterOpenMap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		slowLinks(c, 5*time.Millisecond)
+		time.Sleep(2 * onlyCopyStaleness)
+		ok(t, open[string, int](t, c.Node("n1").Cache, "sessions", imdgo.OnlyCopy()).Set(ctx, "k", 1))
+		for _, n := range c.Nodes() {
+			sessions := open[string, int](t, n.Cache, "sessions", imdgo.OnlyCopy())
+			wantResults(t, result(sessions.Get("k")), result(1, true))
+		}
+	})
+}
