@@ -48,8 +48,8 @@ func (c Consistency) applyMap(s *kv.MapOptions) error {
 // [PartitionedMap], every lookup takes a round trip. All, Len and Watch ignore the bound.
 //
 // If an invalidation never reaches the cluster, GetOrLoad reloads within a minute, even if the bound is
-// shorter. A longer bound replaces that minute, except for calls from a load function. Use one to avoid
-// reloading values that are expensive or never change.
+// shorter. A longer bound replaces that minute, except for calls from a load function. Use one, and TTL(0), to
+// avoid reloading values that are expensive or never change.
 type MaxStaleness time.Duration
 
 func (m MaxStaleness) applyRead(s *node.Guarantee) error {

@@ -281,7 +281,7 @@ func TestEmptyListOfMembersIsLogged(t *testing.T) {
 			c, err := imdgo.New(append(test.opts, imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))...)
 			ok(t, err)
 			ok(t, c.Close())
-			if got := strings.Count(log.String(), "seed list is empty"); got != test.warnings {
+			if got := strings.Count(log.String(), "list of members is empty"); got != test.warnings {
 				t.Errorf("%d warnings, want %d:\n%s", got, test.warnings, &log)
 			}
 		})

@@ -30,7 +30,7 @@ func Listen(c *Config) (node.Config, error) {
 	budgets.add(budget)
 	c.budget = budget
 	if c.Members != nil && len(c.Members) == 0 {
-		c.Logger.Warn("starting a single-node cluster because the seed list is empty: check WithMembers", "event",
+		c.Logger.Warn("starting a local cache because the list of members is empty: check WithMembers", "event",
 			"seeds_empty")
 	}
 	cfg, host := c.nodeConfig()

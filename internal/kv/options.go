@@ -60,6 +60,9 @@ func (o *MapOptions) Check() error {
 		return errs.Invalidf("MaxStaleness(%v): must be at least 1s for a map", o.Read.Staleness)
 	}
 	onlyTTLFunc := o.MapTTL == 0 && o.TTLFunc != nil
+	if o.RefreshAfter != 0 && o.MapTTL == 0 && !onlyTTLFunc {
+		return errs.Invalidf("RefreshAfter(%v) needs a longer TTL, or TTLFunc", o.RefreshAfter)
+	}
 	if o.RefreshAfter != 0 && o.MapTTL <= o.RefreshAfter && !onlyTTLFunc {
 		return errs.Invalidf("RefreshAfter(%v) must be less than TTL(%v)", o.RefreshAfter, o.MapTTL)
 	}
