@@ -81,7 +81,7 @@ func localEndpoints(h Host, seeds []string, listen, port string) ([]Endpoint, er
 			// A node that is listed twice would count twice toward a quorum.
 			isSameNode := t.port() == other.port() && (listen != "" || t.hasAny(other.ips))
 			if isSameNode && !IsDynamic(t.seed) && !IsDynamic(other.seed) {
-				return nil, fmt.Errorf("members %q and %q are the same instance: remove one of them", other.addr, t.addr)
+				return nil, fmt.Errorf("members %q and %q are the same instance: remove one", other.addr, t.addr)
 			}
 		}
 		found = append(found, t)
