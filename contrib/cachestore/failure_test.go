@@ -305,3 +305,30 @@ func TestInstanceThatHasNotJoinedReportsNoMiss(t *testing.T) {
 		}
 	}
 }
+
+// A caller that gets an error queries the database, and tries to cache the row.
+func TestFailedSetCausesNoMissBeforeTheInstanceHasJoined(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
+		follower := c.Followers()[0].Name
+		c.Isolate(follower)
+		defer c.Heal()
+		store := open(t, c.Restart(follower))
+		wantSetError(t, store, "k", []byte("v"), imdgo.ErrNoLeader)
+		wantError(t, store, "k", imdgo.ErrNoLeader)
+	})
+}
+
+func TestInvalidateOfAnIsolatedInstanceRemovesNoLaterToken(t *testing.T) {
+	runCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
+		connected := open(t, c.Leader(), imdgo.OnlyCopy())
+		follower := c.Followers()[0]
+		isolated := open(t, follower, imdgo.OnlyCopy())
+		c.Isolate(follower.Name)
+		time.Sleep(10 * time.Second)
+		wantFailure(t, "Invalidate", func() error { return isolated.Invalidate(t.Context(), "k") })
+		ok(t, connected.Set(t.Context(), "k", []byte("new"), 0))
+		c.Heal()
+		time.Sleep(10 * time.Second)
+		wantValue(t, connected, "k", "new")
+	})
+}

@@ -23,8 +23,9 @@ type Store struct {
 	name   string
 	values *imdgo.Map[string, []byte]
 
-	evicts    bool // callers can reload any value
-	isCommand bool // the cache is in client mode
+	evicts     bool // callers can reload any value
+	isOnlyCopy bool // callers can reload none
+	isCommand  bool // the cache is in client mode
 }
 
 // New returns a Store for the map of the given name, which it opens with [imdgo.WaitForAll], SchemaVersion(1) and then
@@ -43,11 +44,12 @@ func New(cache *imdgo.Cache, name string, opts ...imdgo.MapOption) (*Store, erro
 		return nil, err
 	}
 	return &Store{
-		cache:     cache,
-		name:      name,
-		values:    values,
-		evicts:    !slices.ContainsFunc(opts, forbidsEviction),
-		isCommand: errors.Is(cache.Readable(), errors.ErrUnsupported),
+		cache:      cache,
+		name:       name,
+		values:     values,
+		evicts:     !slices.ContainsFunc(opts, forbidsEviction),
+		isOnlyCopy: slices.Contains(opts, imdgo.OnlyCopy()),
+		isCommand:  errors.Is(cache.Readable(), errors.ErrUnsupported),
 	}, nil
 }
 
@@ -62,6 +64,8 @@ func forbidsEviction(opt imdgo.MapOption) bool {
 
 // Get returns the value under key, or [imdgo.ErrNotFound], like GET. After any other error, the key may exist: while
 // this instance is not [imdgo.Cache.Readable], Get waits for a quorum to confirm a miss.
+//
+// A value with another [imdgo.SchemaVersion] is a miss in a store that evicts, and otherwise [imdgo.ErrMapMismatch].
 func (s *Store) Get(ctx context.Context, key string) ([]byte, error) {
 	entry, err := s.GetEntry(ctx, key)
 	return entry.Value, err
@@ -73,9 +77,23 @@ func (s *Store) GetEntry(ctx context.Context, key string) (imdgo.Entry[[]byte], 
 	defer cancel()
 	entry, err := s.values.GetEntry(ctx, key)
 	if errors.Is(err, imdgo.ErrNotFound) && !s.isMissing(key) {
-		return s.values.GetEntry(ctx, key, imdgo.MaxStaleness(0))
+		entry, err = s.confirmMiss(ctx, key)
+	}
+	hasOtherSchema := errors.Is(err, imdgo.ErrMapMismatch) && entry.Version != 0
+	if hasOtherSchema && s.evicts { // callers that fill only on a miss would fail until it expires
+		return imdgo.Entry[[]byte]{}, fmt.Errorf("%w: %v", imdgo.ErrNotFound, err)
 	}
 	return entry, err
+}
+
+// confirmMiss repeats a read with the help of a quorum.
+func (s *Store) confirmMiss(ctx context.Context, key string) (imdgo.Entry[[]byte], error) {
+	entry, err := s.values.GetEntry(ctx, key, imdgo.MaxStaleness(0))
+	if !errors.Is(err, imdgo.ErrNotFound) || s.cache.Stats().Leader != "" {
+		return entry, err
+	}
+	// The pending invalidation of a failed write hides its key without asking a quorum.
+	return entry, fmt.Errorf("getting entry in map %q: %w: this instance has not joined", s.name, imdgo.ErrNoLeader)
 }
 
 // isMissing reports whether this instance holds its cluster's entries, and key is not among them. It follows a miss,
@@ -91,13 +109,13 @@ func (s *Store) isMissing(key string) bool {
 // Set stores value under key, like SET. The last write wins, even if it has an older row; [Store.GetOrLoad] has no such
 // race.
 //
-// If the write fails in a store that evicts, Set invalidates key, so that the old value is not served. An instance
+// If a valid write fails in a store that evicts, Set invalidates key, so that the old value is not served. An instance
 // still returns the write's error. A command can never store a value, so there Set succeeds if the invalidation does.
 func (s *Store) Set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
 	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
 	err := s.values.Set(ctx, key, value, imdgo.TTL(ttl))
-	if err == nil || !s.evicts {
+	if err == nil || !s.evicts || errors.Is(err, imdgo.ErrInvalid) {
 		return err
 	}
 	removalErr := s.values.Invalidate(ctx, key) // an instance queues it even if ctx has expired
@@ -200,8 +218,12 @@ func (s *Store) GetOrLoad(ctx context.Context, key string, ttl time.Duration,
 }
 
 // Invalidate replaces Delete for the keys of [Store.GetOrLoad]. During an outage, an instance returns nil, and retries
-// in the background. A retry may also remove a newer value; see [imdgo.Map.Invalidate].
+// in the background. A retry may also remove a newer value; see [imdgo.Map.Invalidate]. So with [imdgo.OnlyCopy],
+// Invalidate is [Store.Delete].
 func (s *Store) Invalidate(ctx context.Context, keys ...string) error {
+	if s.isOnlyCopy {
+		return s.Delete(ctx, keys...)
+	}
 	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
 	return s.values.Invalidate(ctx, keys...)

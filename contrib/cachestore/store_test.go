@@ -312,3 +312,22 @@ func TestFailedSetRemovesNoToken(t *testing.T) {
 		})
 	}
 }
+
+// Other caches take -1 for "keep the TTL" or "no expiry".
+func TestNegativeTTLChangesNothing(t *testing.T) {
+	forEachTopology(t, func(t *testing.T, writer, reader *Store) {
+		ok(t, writer.Set(t.Context(), "row", []byte("old"), time.Hour))
+		if err := writer.Set(t.Context(), "row", []byte("new"), -1); !errors.Is(err, imdgo.ErrInvalid) {
+			t.Errorf("Set = %v, want ErrInvalid", err)
+		}
+		wantValue(t, reader, "row", "old")
+	})
+}
+
+func TestAnotherSchemaVersionIsAMissUnlessTheValueIsTheOnlyCopy(t *testing.T) {
+	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
+		ok(t, open(t, c.Leader()).Set(t.Context(), "k", []byte("v"), 0))
+		wantError(t, open(t, c.Leader(), imdgo.SchemaVersion(2)), "k", imdgo.ErrNotFound)
+		wantError(t, open(t, c.Leader(), imdgo.SchemaVersion(2), imdgo.OnlyCopy()), "k", imdgo.ErrMapMismatch)
+	})
+}
