@@ -14,7 +14,8 @@
 // # Failures
 //
 // The map has [imdgo.OnlyCopy], which says when the sessions are lost. Errors go to the manager's ErrorFunc, so an
-// outage logs no user out.
+// outage logs no user out. Only its Destroy and RenewToken return theirs to your handler, which must check them: the
+// session may still be valid.
 //
 // A request that changes its session needs a quorum. With the manager's IdleTimeout, that is every request that has a
 // session. The survivor of two instances keeps finding sessions, but cannot change them until the other is back. If the
