@@ -23,9 +23,11 @@ const (
 	roundTrip = 500 * time.Microsecond
 	// quick and slow are the times of queries that take no lease, and that take one.
 	quick = ms
-	slow  = 20 * ms
+	slow  = 55 * ms
+	// storeInterval is how often a node sends the values of quick loads.
+	storeInterval = 50 * ms
 	// settle is enough time for a pending store to reach all nodes.
-	settle = 50 * ms
+	settle = 80 * ms
 	// timeout is the cache's timeout for calls without a deadline.
 	timeout = 5 * time.Second
 )

@@ -13,8 +13,8 @@ import (
 
 const (
 	// A map's loads are quick once this node has made minLoads of them, and they average less than quickLoad. Another
-	// node then rarely misses the same key meanwhile, and gains little by waiting.
-	quickLoad = 5 * time.Millisecond
+	// node then rarely misses the same key meanwhile, so the messages of a lease cost more than the queries they save.
+	quickLoad = 50 * time.Millisecond
 	minLoads  = 16
 	// A node waits for another's load for patienceFactor times its own average, but at least for minPatience. The other
 	// node's connection to the source may be slow.

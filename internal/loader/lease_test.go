@@ -33,8 +33,16 @@ func TestQuickMissWaitsForNoOtherNode(t *testing.T) {
 	})
 }
 
+func TestLoadsAreSlowFrom50Milliseconds(t *testing.T) {
+	for query, roundTrips := range map[time.Duration]time.Duration{49 * ms: 0, 50 * ms: 1} {
+		run(t, 3, func(f *fixture) {
+			f.start(f.warm(query)[1], 1, returning(100, query)).want(100).after(query+roundTrips*roundTrip, 0)
+		})
+	}
+}
+
 func TestUsualLoadRunsOncePerCluster(t *testing.T) {
-	for _, query := range []time.Duration{6 * ms, 50 * ms, 400 * ms} {
+	for _, query := range []time.Duration{50 * ms, 400 * ms} {
 		t.Run(query.String(), func(t *testing.T) {
 			run(t, 5, func(f *fixture) {
 				db := newDatabase(query)

@@ -81,7 +81,7 @@ func TestNodeWithSlowQueriesBarelyRaisesTheLatencyOfOthers(t *testing.T) {
 			times = append(times, c.want(100).took)
 		}
 		slices.Sort(times)
-		atMost(f, "p99", times[len(times)*99/100], 300*ms)
+		atMost(f, "p99", times[len(times)*99/100], 250*ms+slow+10*ms)
 	})
 }
 

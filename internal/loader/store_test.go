@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // Rule 7: storing is background work, for which callers rarely wait.
@@ -20,6 +21,21 @@ func TestSingleNodeStoresBeforeItReturns(t *testing.T) {
 		f.start(m, 1, returning(100, quick)).want(100).after(quick, 0)
 		f.equal("entries", m.Len(), warmLoads+1)
 		f.wantLocal(m, 1, 100)
+	})
+}
+
+func TestStoresOfQuickLoadsLeaveTogether(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.warm(quick)
+		before := maps[0].Len()
+		time.Sleep(wait.UntilNextTick(storeInterval))
+		for key := range 4 {
+			f.read(maps[1], key, newDatabase(quick))
+			time.Sleep(10 * ms)
+		}
+		f.equal("entries stored within the interval", maps[0].Len()-before, 0)
+		time.Sleep(10 * ms)
+		f.equal("entries stored after it", maps[0].Len()-before, 4)
 	})
 }
 

@@ -26,7 +26,7 @@ func TestWriteBeatsALoadAndItsStore(t *testing.T) {
 	for name, remove := range removals {
 		writes[name] = func(c *imdgo.Cache, m intMap, key, _ int) error { return remove(c, m, key) }
 	}
-	for _, query := range []time.Duration{quick, 8 * ms} {
+	for _, query := range []time.Duration{quick, slow} {
 		t.Run(query.String(), func(t *testing.T) {
 			run(t, 3, func(f *fixture) {
 				db := newDatabase(query)
@@ -38,14 +38,14 @@ func TestWriteBeatsALoadAndItsStore(t *testing.T) {
 						reader := i % 3
 						writer := i / 3 % 3
 						step := time.Duration(i / 9)
-						delay := step * step * 70 * time.Microsecond
+						delay := step * step * 170 * time.Microsecond // until the store has ended
 						what := fmt.Sprintf("value after %s on node %d, %v into a load on node %d",
 							name, writer, delay, reader)
 						first := f.start(maps[reader], key, db.load)
 						time.Sleep(delay)
 						want := db.commit()
 						f.must(write(f.nodes[writer].Cache, maps[writer], key, want))
-						for _, pause := range []time.Duration{0, 43 * ms}[i%2:] {
+						for _, pause := range []time.Duration{0, query + settle}[i%2:] {
 							time.Sleep(pause)
 							for node := range maps {
 								f.equal(what, f.read(maps[(reader+node)%3], key, db), want)

@@ -53,7 +53,7 @@ const (
 	Probe          // a Read that also reports Result.Member
 	Commit         // changes a row of the database to the version Value; it only reports Result.Member
 	Gaps           // counts the invalidation gaps that the process has seen, in Result.Value
-	Prime          // makes enough instant loads of missing rows that the map's next loads usually take no lease
+	Prime          // makes enough loads of missing rows that the map's loads average about Delay
 )
 
 var kindNames = []string{
@@ -355,7 +355,7 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 	case Load, LoadMany:
 		return c.load(ctx, m, req, res)
 	case Prime:
-		return prime(ctx, m)
+		return prime(ctx, m, req)
 	case GetMany:
 		return getMany(ctx, m, req, res)
 	case Invalidate:

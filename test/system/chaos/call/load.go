@@ -96,13 +96,15 @@ func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) err
 	return err
 }
 
-// prime makes as many loads as a node needs to consider those of a map quick. They cache nothing.
-func prime(ctx context.Context, m anyMap) error {
+// prime makes as many loads as a node needs to judge whether those of a map are quick. They cache nothing.
+func prime(ctx context.Context, m anyMap, req *Call) error {
 	var failures [16]error
 	var loads sync.WaitGroup
 	for i := range failures {
 		loads.Go(func() {
-			_, err := m.GetOrLoad(ctx, fmt.Sprint("missing ", i), func(context.Context, string) (Value, error) {
+			key := fmt.Sprint("missing ", req.Value, " ", i)
+			_, err := m.GetOrLoad(ctx, key, func(context.Context, string) (Value, error) {
+				time.Sleep(req.Delay)
 				return Value{}, imdgo.ErrNotFound
 			})
 			if !errors.Is(err, imdgo.ErrNotFound) {

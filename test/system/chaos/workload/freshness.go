@@ -58,7 +58,12 @@ func (w *freshness) Clients() []func(*Client) {
 			w.audit(c)
 		}
 	}
-	return []func(*Client){w.write, probe, audit}
+	prime := func(c *Client) {
+		if !c.hasQuickLoads() {
+			c.keepPriming(w.maps(c))
+		}
+	}
+	return []func(*Client){w.write, probe, audit, prime}
 }
 
 // maps returns the names of the maps of a run. Few runs have partitioned maps, which are slow, or maps that may be
@@ -109,7 +114,9 @@ func (w *freshness) newKey() string {
 func (w *freshness) addRow(c *Client, loads *sync.WaitGroup) {
 	maps := w.maps(c)
 	entry := mapKey{maps[c.IntN(len(maps))], w.newKey()}
-	c.prime(entry.mapName)
+	if c.hasQuickLoads() { // slow priming would delay the row
+		c.prime(entry.mapName)
+	}
 	req := w.loadOf(c, entry)
 	switch c.IntN(4) {
 	case 0:

@@ -2,13 +2,18 @@ package workload
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 )
 
-// A node takes no lease for a load, and delays its store, while the loads of the map average less than 5 ms. In half of
-// the runs, the queries are near that limit, so that a key has loads with and without a lease, some of them slow.
+// A node takes no lease for a load, and delays its store, while the loads of the map average less than 50 ms, as the
+// queries to a healthy database do. So the clients keep resetting that average: to zero in half of the runs, and to
+// slowPrime in the others. There, a key has loads with a lease, and then without one once the average has fallen.
+
+// slowPrime is an average after which about 16 more loads take a lease.
+const slowPrime = 300 * time.Millisecond
 
 func (c *Client) hasQuickLoads() bool { return rand.NewPCG(c.recorder.run.Seed, 3).Uint64()%2 == 0 }
 
@@ -20,12 +25,21 @@ func (c *Client) queryTime() time.Duration {
 	return c.upTo(maxQueryTime)
 }
 
-// prime lowers the average of a map's loads on all nodes, in a run with quick loads. It would otherwise take too long
-// to fall after a restart, or after a query has hung.
+// prime resets the average of a map's loads on all nodes. Each node has keys of its own, so that none waits for
+// another's lease.
 func (c *Client) prime(name string) {
-	if c.hasQuickLoads() && !call.IsPartitioned(name) {
-		c.onAll(func(node string) { c.Do(node, call.Call{Kind: call.Prime, Map: name, Timeout: minTimeout}) })
+	if call.IsPartitioned(name) { // its loads always take a lease
+		return
 	}
+	delay := slowPrime
+	if c.hasQuickLoads() {
+		delay = 0
+	}
+	names := c.recorder.run.Cluster.Names()
+	c.onAll(func(node string) {
+		index := int64(slices.Index(names, node))
+		c.Do(node, call.Call{Kind: call.Prime, Map: name, Value: index, Delay: delay, Timeout: minTimeout + 2*delay})
+	})
 }
 
 // keepPriming primes random ones of the named maps until the clients stop.
