@@ -3,24 +3,23 @@ package testnet
 import (
 	"errors"
 	"net/netip"
-	"os"
 
 	"golang.org/x/sys/unix"
 )
 
-// openDevice moves the calling thread to a new network namespace, and returns the device through
-// which all of its packets pass.
-func openDevice(addr netip.Addr) (*os.File, error) {
+// OpenDevice moves the calling thread, which must be locked, to a new network namespace. It returns the non-blocking
+// descriptor of the TUN device through which the packets to the rest of addr's /24 pass.
+func OpenDevice(addr netip.Addr) (int, error) {
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		return nil, err
+		return -1, err
 	}
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
-		return nil, err
+		return -1, err
 	}
 	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return nil, err
+		return -1, err
 	}
 	defer unix.Close(socket)
 	set := func(fd int, name string, request uint, value func(*unix.Ifreq) error) error {
@@ -48,5 +47,8 @@ func openDevice(addr netip.Addr) (*os.File, error) {
 		}),
 		set(socket, name, unix.SIOCSIFFLAGS, flags(unix.IFF_UP|unix.IFF_RUNNING)),
 		set(socket, "lo", unix.SIOCSIFFLAGS, flags(unix.IFF_UP|unix.IFF_RUNNING)))
-	return os.NewFile(uintptr(fd), "tun"), err
+	if err != nil {
+		return -1, errors.Join(err, unix.Close(fd))
+	}
+	return fd, nil
 }

@@ -5,7 +5,7 @@ package testnet
 import (
 	"errors"
 	"net/netip"
-	"os"
 )
 
-func openDevice(netip.Addr) (*os.File, error) { return nil, errors.ErrUnsupported }
+// OpenDevice fails, because only Linux has network namespaces.
+func OpenDevice(netip.Addr) (int, error) { return -1, errors.ErrUnsupported }

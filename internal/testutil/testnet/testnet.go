@@ -76,12 +76,13 @@ func (n *Network) attach(addr netip.Addr) (*port, error) {
 	opened := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the thread exits with this goroutine
-		device, err := openDevice(addr)
-		p.device = device
-		opened <- err
+		fd, err := OpenDevice(addr)
 		if err != nil {
+			opened <- err
 			return
 		}
+		p.device = os.NewFile(uintptr(fd), "tun")
+		opened <- nil
 		for f := range p.run {
 			f()
 		}
