@@ -159,7 +159,7 @@ endif
 BENCH_FLAGS := -quick
 
 .PHONY: bench
-bench: ## Compare imdgo with other caches; BENCH_FLAGS=-numbers rewrites the README's table
+bench: ## Compare imdgo with other caches; bench/README.md lists the BENCH_FLAGS that rewrite the README
 	go -C bench run . $(BENCH_FLAGS)
 
 # By default the database is built from a pinned version of its source, so the result is

@@ -114,25 +114,28 @@ func write(s settings, r *report.Report, stdout io.Writer) error {
 			return fmt.Errorf("writing %s: %w", f.path, err)
 		}
 	}
-	if s.steps != nil {
-		fmt.Fprintf(stdout, "\n%s", report.Summary(r))
+	var summary string
+	if s.summary != nil {
+		summary = s.summary(r)
+		fmt.Fprintf(stdout, "\n%s", summary)
 	}
 	var tables strings.Builder
 	if err := report.Markdown(&tables, r); err != nil {
 		return err
 	}
-	return errors.Join(writeMarkdown(s.markdownPath, tables.String()), writeMarkdown(s.summaryPath, report.Summary(r)))
+	return errors.Join(writeMarkdown(s.markdownPath, s.block, tables.String()),
+		writeMarkdown(s.summaryPath, s.block, summary))
 }
 
-// writeMarkdown writes text between the markers of a file, or replaces the whole file if it has none. It
-// does nothing if path is empty.
-func writeMarkdown(path, text string) error {
+// writeMarkdown writes text into a block of a file, or replaces the whole file if it lacks that. It does nothing if
+// path is empty.
+func writeMarkdown(path string, block report.Block, text string) error {
 	if path == "" {
 		return nil
 	}
 	text = markdown.Wrap(text)
 	if old, err := os.ReadFile(path); err == nil {
-		text = report.ReplaceResults(string(old), text)
+		text = block.Replace(string(old), text)
 	} else if !errors.Is(err, os.ErrNotExist) {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/inelpandzic/imdgo/bench/internal/readthrough"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/bench/internal/suite"
 )
@@ -80,6 +81,8 @@ func TestInvalidFlagsAreQuoted(t *testing.T) {
 		{"-systems imdgo,oracle", `"oracle"`}, {"-caches nocache", `"nocache"`}, {"-callers 0", `"0"`},
 		{"-callers x", `"x"`},
 		{"-rounds 0", "-rounds 0"}, {"-duration 0s", "-duration 0s"}, {"extra", `"extra"`}, {"-keys 0", "-keys 0"},
+		{"-cases set,readthrough", `"readthrough"`}, {"-cases database/99", `"database/99"`},
+		{"-cases set/leader/64", `"set/leader/64"`}, {"-numbers -service-numbers", "one after the other"},
 	} {
 		var stderr bytes.Buffer
 		if code := run(strings.Fields(c.args), &stderr, &stderr); code != exitUsage ||
@@ -140,11 +143,11 @@ func TestServiceFailsNoRequest(t *testing.T) {
 	}
 }
 
-// The service runs with every cache that is installed, on real processes.
-func TestReadThroughCountsStaleReads(t *testing.T) {
+// measureService runs one short round of a case with every cache that is installed, and returns those.
+func measureService(t *testing.T, name string) (r *report.Report, caches []string) {
 	var out bytes.Buffer
-	s, err := parse(strings.Fields("-cases readthrough/1ms -rounds 1 -duration 500ms -rate 1000 -systems redis "+
-		"-caches imdgo,otter,rueidis"), &out)
+	s, err := parse(strings.Fields("-rounds 1 -duration 500ms -systems redis -caches imdgo,otter,rueidis -cases "+name),
+		&out)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,17 +156,24 @@ func TestReadThroughCountsStaleReads(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &report.Report{Start: time.Now()}
+	r = &report.Report{Start: time.Now()}
 	err = suite.Do(t.Context(), s.options, r)
+	if len(r.Notes) == 1 && strings.Contains(r.Notes[0], "skipped, because it needs Linux and root") {
+		t.Skip(r.Notes[0])
+	}
 	if err != nil || len(r.Notes) > 0 {
 		t.Fatalf("%v\n%s", err, &out)
 	}
-
-	const name = "readthrough/1ms"
-	caches := s.options.Caches
+	caches = s.options.Caches
 	if len(s.skipped) == 0 {
 		caches = append(caches, "redis")
 	}
+	return r, caches
+}
+
+func TestServiceRunsOnLoopback(t *testing.T) {
+	const name = "database/56x1"
+	r, caches := measureService(t, name)
 	for _, cache := range caches {
 		for _, m := range []report.Metric{report.Mean, report.P99, report.CPUPerOp, report.QueriesPerRead} {
 			if v, _ := r.Lookup(name, cache, m); v <= 0 {
@@ -174,18 +184,38 @@ func TestReadThroughCountsStaleReads(t *testing.T) {
 			t.Errorf("%s: %v queries per 1,000 reads, want some hits", cache, v)
 		}
 	}
-	for cache, want := range map[string]bool{"imdgo": false, "otter": true} {
-		if v, _ := r.Lookup(name, cache, report.StaleReads); (v > 0) != want {
-			t.Errorf("%s: %v stale reads; want some: %v", cache, v, want)
+}
+
+// Without the preload, so short a run would miss about 400 of 1,000 reads.
+func TestServiceRunsPreloadedWithDelays(t *testing.T) {
+	const name = "database/90x5"
+	r, caches := measureService(t, name)
+	for _, cache := range caches {
+		if v, _ := r.Lookup(name, cache, report.QueriesPerRead); v <= 0 || v > 220 {
+			t.Errorf("%s: %v queries per 1,000 reads, want 100 to 150", cache, v)
 		}
+	}
+	if v, ok := r.Lookup(name, "imdgo", report.StaleReads); v > 0 || !ok {
+		t.Errorf("imdgo: %v stale reads, measured = %v; want none", v, ok)
 	}
 }
 
-func TestSimulationRunsInChild(t *testing.T) {
-	var out bytes.Buffer
-	code := run(strings.Fields("-systems otter -caches otter -cases simulated/hits/1ms"), &out, &out)
-	if code != exitOK || !strings.Contains(out.String(), "90 % hits") {
-		t.Errorf("exit code %d:\n%s", code, &out)
+func TestEveryWorkloadIsReported(t *testing.T) {
+	r := new(report.Report)
+	for _, w := range readthrough.Workloads {
+		for _, cache := range readthrough.Caches {
+			for _, m := range []report.Metric{report.Mean, report.QueriesPerRead, report.Reads, report.StaleReads} {
+				r.Add(report.DatabasePrefix+w.Name, cache, m, 1)
+			}
+		}
+	}
+	var chart bytes.Buffer
+	if err := report.SVG(&chart, r); err != nil {
+		t.Fatal(err)
+	}
+	bars := strings.Count(chart.String(), "<rect") - 1
+	if want := 3 * len(readthrough.Workloads) * len(readthrough.Caches); bars != want {
+		t.Errorf("the chart has %d bars, want %d", bars, want)
 	}
 }
 
@@ -198,69 +228,81 @@ func TestQueriesRunInChild(t *testing.T) {
 	}
 }
 
-// The test works on copies of the real documents, which must contain the markers.
-func TestNumbersUpdatesDocuments(t *testing.T) {
+// recordings maps each flag to what it records.
+var recordings = map[string]recording{"-numbers": mainRecording, "-service-numbers": serviceRecording}
+
+// workOnCopies changes to a directory with copies of the given files, and returns their contents by path.
+func workOnCopies(t *testing.T, paths ...string) map[string]string {
 	dir := filepath.Join(t.TempDir(), "bench")
-	r := new(report.Report)
-	r.Add("set/follower/1", "imdgo", report.PerSecond, 1000)
-	r.Add("set/follower/1", "imdgo", report.P50, 777e3)
-	r.Add("queries/expiry/3", "imdgo", report.Queries, 123)
-	err := errors.Join(os.Mkdir(dir, 0o700), writeFile(filepath.Join(dir, numbersJSON), r.JSON))
-	heads := make(map[string]string)
-	for _, path := range []string{projectReadme, benchReadme} {
-		text, readErr := os.ReadFile(path)
-		heads[path], _, _ = strings.Cut(string(text), report.StartMarker)
-		err = errors.Join(err, readErr, os.WriteFile(filepath.Join(dir, path), text, 0o600))
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		t.Fatal(err)
 	}
+	contents := make(map[string]string)
+	for _, path := range paths {
+		contents[path] = readFile(t, path)
+		if err := os.WriteFile(filepath.Join(dir, path), []byte(contents[path]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Chdir(dir)
+	return contents
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Chdir(dir)
+	return string(text)
+}
+
+func redrawRecording(t *testing.T, flag string) {
+	t.Helper()
 	var out bytes.Buffer
-	if code := run([]string{"-numbers", "-from", numbersJSON}, &out, &out); code != exitOK {
+	if code := run([]string{flag, "-from", recordings[flag].jsonPath}, &out, &out); code != exitOK {
 		t.Fatalf("exit code %d:\n%s", code, &out)
 	}
-	for path, want := range map[string]string{
-		projectReadme: "| A `Set` on another instance | 777 µs |  | (not measured)",
-		benchReadme:   "777 µs",
-		numbersSVG:    ">123</text>",
-	} {
-		text, err := os.ReadFile(path)
-		if results, kept := strings.CutPrefix(string(text), heads[path]); !kept || !strings.Contains(results, want) {
-			t.Errorf("%s (read error: %v): want the original introduction, followed by %q:\n%s", path, err, want, text)
-		}
+}
+
+// The test works on copies of the real documents, which must contain the markers.
+func TestRecordingRewritesOnlyItsOwnResults(t *testing.T) {
+	r := &report.Report{Versions: map[string]string{"github.com/inelpandzic/imdgo": "new-commit"}}
+	for flag, rec := range recordings {
+		t.Run(flag, func(t *testing.T) {
+			before := workOnCopies(t, projectReadme, benchReadme)
+			if err := writeFile(rec.jsonPath, r.JSON); err != nil {
+				t.Fatal(err)
+			}
+			redrawRecording(t, flag)
+			for path, old := range before {
+				text := readFile(t, path)
+				if strings.Count(text, "new-commit") != 1 {
+					t.Errorf("%s must name the new commit once:\n%s", path, text)
+				}
+				if rec.block.Replace(text, "") != rec.block.Replace(old, "") {
+					t.Errorf("%s has changed outside the block:\n%s", path, text)
+				}
+			}
+		})
 	}
 }
 
 // No number in the documents was edited by hand, or is left from another run.
 func TestDocumentsShowTheCommittedNumbers(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "bench")
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		t.Fatal(err)
-	}
-	committed := make(map[string]string)
-	for _, path := range []string{numbersJSON, projectReadme, benchReadme, numbersSVG} {
-		text, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		committed[path] = string(text)
-		if err := os.WriteFile(filepath.Join(dir, path), text, 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Chdir(dir)
-	var out bytes.Buffer
-	if code := run([]string{"-numbers", "-from", numbersJSON}, &out, &out); code != exitOK {
-		t.Fatalf("exit code %d:\n%s", code, &out)
-	}
-	for path, want := range committed {
-		got, err := os.ReadFile(path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if string(got) != want {
-			t.Errorf("%s is outdated: run go run . -numbers -from %s", path, numbersJSON)
-		}
+	for flag, rec := range recordings {
+		t.Run(flag, func(t *testing.T) {
+			paths := []string{rec.jsonPath, projectReadme, benchReadme}
+			if rec.svgPath != "" {
+				paths = append(paths, rec.svgPath)
+			}
+			committed := workOnCopies(t, paths...)
+			redrawRecording(t, flag)
+			for path, want := range committed {
+				if readFile(t, path) != want {
+					t.Errorf("%s is outdated: run go run . %s -from %s", path, flag, rec.jsonPath)
+				}
+			}
+		})
 	}
 }

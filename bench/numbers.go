@@ -10,10 +10,31 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
-// readmeRuns lists the flags of each run that -numbers performs. Together they must take at most 20 minutes, so only
-// the cases in the tables of the project's README get ten rounds. The rounds of a case add up over the runs.
-var readmeRuns = []string{
-	"-cases readthrough,simulated -rounds 10 -duration 2s -rate 1000 -systems redis -caches imdgo,otter,rueidis",
+// A recording is a part of the documents' results that one command measures. Each has its own JSON file and its own
+// block in the READMEs, so that it keeps its commit and machine when the other is measured again.
+type recording struct {
+	runs     []string // the flags of each run; the rounds of a case add up over the runs
+	jsonPath string
+	svgPath  string // empty if it has no chart
+	block    report.Block
+	summary  func(*report.Report) string // returns the block of the project's README
+}
+
+// The recordings of -service-numbers and -numbers.
+var (
+	serviceRecording = recording{serviceRuns, "service.json", "service.svg", report.ServiceBlock, report.ServiceSummary}
+	mainRecording    = recording{mainRuns, "numbers.json", "", report.MainBlock, report.Summary}
+)
+
+// serviceRuns must take at most 22 minutes together.
+var serviceRuns = []string{
+	"-cases database -rounds 10 -duration 3500ms -systems redis -caches imdgo,otter,rueidis",
+	"-cases idle -rounds 10 -idle 5s -systems imdgo-secret -caches imdgo",
+}
+
+// mainRuns must take at most 20 minutes together, so only the cases in the table of the project's README get ten
+// rounds.
+var mainRuns = []string{
 	"-cases queries -systems imdgo",
 	"-cases incident -systems imdgo",
 	"-cases zipf/small,zipf/full -rounds 10 -duration 500ms -systems imdgo",
@@ -25,20 +46,20 @@ var readmeRuns = []string{
 	"-cases failover/idle,failover/cut -rounds 7 -systems imdgo",
 }
 
-// readmeCaches is the value of -caches in each of readmeRuns that sets none.
+// readmeCaches is the value of -caches in each run of a recording that sets none.
 const readmeCaches = "imdgo,otter,otter coarse"
 
-// The files that -numbers writes.
+// The documents that show the recordings.
 const (
 	projectReadme = "../README.md"
 	benchReadme   = "README.md"
-	numbersJSON   = "numbers.json"
-	numbersSVG    = "queries.svg"
 )
 
-// planReadmeRuns sets up the runs and output files of -numbers. With quick, no files are written.
-func (s *settings) planReadmeRuns(quick bool, stderr io.Writer) error {
-	for _, flags := range readmeRuns {
+// planRecording sets up the runs and output files of r. With quick, no files are written.
+func (s *settings) planRecording(r recording, quick bool, stderr io.Writer) error {
+	s.block = r.block
+	s.summary = r.summary
+	for _, flags := range r.runs {
 		args := strings.Fields(flags)
 		if !slices.Contains(args, "-caches") {
 			args = append(args, "-caches", readmeCaches)
@@ -56,13 +77,13 @@ func (s *settings) planReadmeRuns(quick bool, stderr io.Writer) error {
 		return nil
 	}
 	for _, path := range []string{projectReadme, benchReadme} {
-		if text, err := os.ReadFile(path); err != nil || !report.HasMarkers(string(text)) {
-			return fmt.Errorf("-numbers: %s is missing or lacks the result markers: run in the bench directory", path)
+		if text, err := os.ReadFile(path); err != nil || !r.block.IsIn(string(text)) {
+			return fmt.Errorf("%s is missing or lacks the result markers: run in the bench directory", path)
 		}
 	}
 	s.summaryPath = projectReadme
 	s.markdownPath = benchReadme
-	s.jsonPath = numbersJSON
-	s.svgPath = numbersSVG
+	s.jsonPath = r.jsonPath
+	s.svgPath = r.svgPath
 	return nil
 }

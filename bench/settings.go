@@ -27,7 +27,10 @@ type settings struct {
 	markdownPath string     // output path of the full tables
 	svgPath      string     // output path of the chart
 	summaryPath  string     // output path of the summary table
-	steps        []settings // the runs that -numbers performs; nil for a single run
+	steps        []settings // the runs of a recording; nil for a single run
+
+	block   report.Block                // the part of the documents to replace
+	summary func(*report.Report) string // of a recording; nil for a single run
 }
 
 const usage = `Usage: go run . [flags]
@@ -38,6 +41,7 @@ Compares imdgo with its peers and prints the results. Flags:
 
 func parse(args []string, stderr io.Writer) (s settings, err error) {
 	s.args = args
+	s.block = report.MainBlock
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.Usage = func() {
@@ -52,8 +56,9 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	callers := flags.String("callers", "1,512", "numbers of concurrent callers")
 	quick := flags.Bool("quick", false, "run one short round of the main cases, in about two minutes; "+
 		"too noisy to quote")
-	updateReadmes := flags.Bool("numbers", false, "measure the results for the READMEs within 20 minutes, and "+
-		"write them there; with -quick, only print them")
+	recordService := flags.Bool("service-numbers", false, "measure the service with a database within 22 minutes, "+
+		"and write the results to the READMEs; with -quick, only print them")
+	recordMain := flags.Bool("numbers", false, "like -service-numbers, for the other results of the READMEs")
 	flags.IntVar(&o.Rounds, "rounds", 5, "rounds per case; results are medians")
 	flags.DurationVar(&o.Duration, "duration", time.Second, "duration of each load, excluding the warm-up")
 	flags.Uint64Var(&o.Keys, "keys", 10_000, "number of keys to write and read")
@@ -61,7 +66,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.IntVar(&o.Products, "products", 500_000, "entries in the cases zipf and uniform; a small cache has 2 %")
 	flags.DurationVar(&o.Idle, "idle", 10*time.Second, "how long to measure an idle cluster")
 	flags.DurationVar(&o.Serve, "serve", 15*time.Second, "how long to load one instance of the HTTP service")
-	flags.IntVar(&o.Rate, "rate", 2000, "requests per second in the cases service and readthrough")
+	flags.IntVar(&o.Rate, "rate", 2000, "requests per second in the case service")
 	flags.StringVar(&o.Dir, "dir", "", "parent of the nodes' directories; an in-memory file system if empty")
 	flags.StringVar(&o.Profiles, "profiles", "profiles", "the directory for profiles")
 	flags.BoolVar(&o.CPUProfile, "cpuprofile", false, "write a CPU profile of each node's process during each load")
@@ -71,7 +76,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.StringVar(&s.inputPath, "from", "", "render the JSON `file` of an earlier run instead of measuring")
 	flags.StringVar(&s.jsonPath, "json", "", "write all results to this `file`")
 	flags.StringVar(&s.markdownPath, "markdown", "", "write the tables to this `file`, between its markers if any")
-	flags.StringVar(&s.svgPath, "svg", "", "draw the database queries into this `file`")
+	flags.StringVar(&s.svgPath, "svg", "", "draw the service with a database into this `file`")
 	if err := flags.Parse(args); err != nil {
 		return s, err
 	}
@@ -80,12 +85,19 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	}
 	err = errors.Join(s.parseSystems(*systems), s.parseCaches(*caches), s.parseCallers(*callers), s.check(flags.Args()))
 	switch {
-	case *updateReadmes:
-		err = errors.Join(err, s.planReadmeRuns(*quick, stderr))
+	case *recordService && *recordMain:
+		err = errors.Join(err, errors.New("-numbers and -service-numbers must run one after the other"))
+	case *recordService:
+		err = errors.Join(err, s.planRecording(serviceRecording, *quick, stderr))
+	case *recordMain:
+		err = errors.Join(err, s.planRecording(mainRecording, *quick, stderr))
 	case *cases == "" && *quick:
 		o.Cases = []string{"set", "get", "local", "zipf/full", "heap", "failover"}
 	case *cases != "":
 		o.Cases = strings.Split(*cases, ",")
+		if caseErr := suite.CheckCases(*o); caseErr != nil {
+			err = errors.Join(err, fmt.Errorf("-cases: %w; README.md lists them", caseErr))
+		}
 	}
 	if err != nil {
 		fmt.Fprintln(stderr, "bench:", err)
@@ -179,7 +191,7 @@ func (s *settings) parseCallers(list string) error {
 	return nil
 }
 
-// allSteps returns the runs to perform: those of -numbers, or else s itself.
+// allSteps returns the runs to perform: those of a recording, or else s itself.
 func (s settings) allSteps() []settings {
 	if s.steps == nil {
 		return []settings{s}

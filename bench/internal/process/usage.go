@@ -1,4 +1,4 @@
-// Package process measures the resource usage of the current process. It requires Unix.
+// Package process measures the resource usage of the current process, and of the machine. It requires Unix.
 package process
 
 import (

@@ -14,11 +14,8 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// Caches lists the caches that [Measure] supports, and SimulatedCaches those that [Simulate] supports.
-var (
-	Caches          = []string{"imdgo", "otter", "redis", "rueidis"}
-	SimulatedCaches = []string{"imdgo", "otter"}
-)
+// Caches lists the caches that [Measure] supports.
+var Caches = []string{"imdgo", "otter", "redis", "rueidis"}
 
 // The capacities exceed what any workload caches.
 const (
@@ -32,6 +29,7 @@ type loader = func(ctx context.Context, id int) (row, error)
 type cache interface {
 	getOrLoad(ctx context.Context, id int, load loader) (row, error)
 	invalidate(ctx context.Context, id int) error
+	set(ctx context.Context, id int, r row, ttl time.Duration) error
 }
 
 type imdgoCache struct{ rows *imdgo.Map[int, row] }
@@ -46,6 +44,10 @@ func (c imdgoCache) getOrLoad(ctx context.Context, id int, load loader) (row, er
 }
 
 func (c imdgoCache) invalidate(ctx context.Context, id int) error { return c.rows.Invalidate(ctx, id) }
+
+func (c imdgoCache) set(ctx context.Context, id int, r row, ttl time.Duration) error {
+	return c.rows.Set(ctx, id, r, imdgo.TTL(ttl))
+}
 
 // An otterCache belongs to one instance, so an invalidation does not reach the others.
 type otterCache struct{ rows *otter.Cache[int, row] }
@@ -67,10 +69,17 @@ func (c otterCache) invalidate(_ context.Context, id int) error {
 	return nil
 }
 
+func (c otterCache) set(_ context.Context, id int, r row, ttl time.Duration) error {
+	c.rows.Set(id, r)
+	c.rows.SetExpiresAfter(id, ttl)
+	return nil
+}
+
 // A redisCache follows the cache-aside pattern, without locks, on a server that all instances share.
 type redisCache struct {
+	ttl time.Duration
 	get func(ctx context.Context, key string) ([]byte, error) // a miss is redis.Nil or rueidis.Nil
-	set func(ctx context.Context, key string, value []byte) error
+	put func(ctx context.Context, key string, value []byte, ttl time.Duration) error
 	del func(ctx context.Context, key string) error
 }
 
@@ -78,8 +87,11 @@ type redisCache struct {
 func newRedis(addr string, ttl time.Duration) redisCache {
 	c := redis.NewClient(&redis.Options{Addr: addr, Protocol: 2, DisableIdentity: true})
 	return redisCache{
+		ttl: ttl,
 		get: func(ctx context.Context, key string) ([]byte, error) { return c.Get(ctx, key).Bytes() },
-		set: func(ctx context.Context, key string, value []byte) error { return c.Set(ctx, key, value, ttl).Err() },
+		put: func(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+			return c.Set(ctx, key, value, ttl).Err()
+		},
 		del: func(ctx context.Context, key string) error { return c.Del(ctx, key).Err() },
 	}
 }
@@ -91,10 +103,11 @@ func newRueidis(addr string, ttl time.Duration) (redisCache, error) {
 		return redisCache{}, err
 	}
 	return redisCache{
+		ttl: ttl,
 		get: func(ctx context.Context, key string) ([]byte, error) {
 			return c.DoCache(ctx, c.B().Get().Key(key).Cache(), ttl).AsBytes()
 		},
-		set: func(ctx context.Context, key string, value []byte) error {
+		put: func(ctx context.Context, key string, value []byte, ttl time.Duration) error {
 			return c.Do(ctx, c.B().Set().Key(key).Value(rueidis.BinaryString(value)).Px(ttl).Build()).Error()
 		},
 		del: func(ctx context.Context, key string) error {
@@ -104,8 +117,7 @@ func newRueidis(addr string, ttl time.Duration) (redisCache, error) {
 }
 
 func (c redisCache) getOrLoad(ctx context.Context, id int, load loader) (r row, err error) {
-	key := strconv.Itoa(id)
-	encoded, err := c.get(ctx, key)
+	encoded, err := c.get(ctx, strconv.Itoa(id))
 	if err == nil {
 		err = msgpack.Unmarshal(encoded, &r)
 		return r, err
@@ -118,11 +130,15 @@ func (c redisCache) getOrLoad(ctx context.Context, id int, load loader) (r row, 
 	if err != nil {
 		return row{}, err
 	}
-	encoded, err = msgpack.Marshal(r)
+	return r, c.set(ctx, id, r, c.ttl)
+}
+
+func (c redisCache) set(ctx context.Context, id int, r row, ttl time.Duration) error {
+	encoded, err := msgpack.Marshal(r)
 	if err != nil {
-		return row{}, err
+		return err
 	}
-	return r, c.set(ctx, key, encoded)
+	return c.put(ctx, strconv.Itoa(id), encoded, ttl)
 }
 
 func (c redisCache) invalidate(ctx context.Context, id int) error {

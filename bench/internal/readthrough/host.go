@@ -5,69 +5,94 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"testing"
+	"runtime"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/bench/internal/process"
-	"github.com/inelpandzic/imdgo/bench/internal/virtual"
 )
 
 // readyTimeout is how long the instances may take to start.
 const readyTimeout = 30 * time.Second
 
-// A Host runs one instance or one simulation in a child process. Its methods follow the rules of net/rpc.
-type Host struct{}
+// A Host runs one measurement or one instance in a child process. Its methods follow the rules of net/rpc.
+type Host struct {
+	service service // set by Serve
+}
+
+// Measure calls [Measure].
+func (*Host) Measure(m Measurement, r *Result) (err error) {
+	*r, err = Measure(context.Background(), m)
+	return err
+}
 
 // ServeArgs describes an instance.
 type ServeArgs struct {
-	Workload    Workload
-	DatabaseURL string
-	RedisAddr   string
-	Members     []string // imdgo's addresses
-	Index       int      // of this instance in Members
+	Cache        string
+	TTL          time.Duration
+	DatabaseAddr string
+	RedisAddr    string
+	// The addresses of imdgo: those that the instances dial, this one's among them, and the one on which it listens.
+	Members                 []string
+	AdvertiseAddr, BindAddr string
 }
 
-// Serve starts an instance, which runs until the process exits, and reports its URL once it is ready.
-func (Host) Serve(args ServeArgs, url *string) error {
+// Serve starts an instance, which runs until the process exits, and reports its HTTP address once it is ready.
+func (h *Host) Serve(args ServeArgs, addr *string) error {
 	c, err := openCache(args)
 	if err != nil {
 		return err
 	}
-	*url = serve(service{c, newRemoteTable(args.DatabaseURL)}).URL
+	h.service = service{c, &remoteTable{addr: args.DatabaseAddr}}
+	_, *addr, err = serve(h.service, "127.0.0.1:0")
+	return err
+}
+
+// StoreArgs holds entries, and the time from which their expiry counts.
+type StoreArgs struct {
+	Entries []Entry
+	Start   time.Time
+}
+
+// Store stores entries in the instance's cache.
+func (h *Host) Store(args StoreArgs, _ *struct{}) error {
+	return h.service.store(context.Background(), args.Entries, args.Start)
+}
+
+// Touch reads rows through the instance's cache.
+func (h *Host) Touch(ids []int, _ *struct{}) error { return h.service.touch(context.Background(), ids) }
+
+// Collect collects the garbage of the preload.
+func (*Host) Collect(_ struct{}, _ *struct{}) error {
+	runtime.GC()
 	return nil
 }
 
 // CPU reports the CPU time of this process.
-func (Host) CPU(_ struct{}, cpu *time.Duration) (err error) {
+func (*Host) CPU(_ struct{}, cpu *time.Duration) (err error) {
 	*cpu, err = process.CPU()
 	return err
 }
 
-// Simulate runs [Simulate] outside go test. It can be called once per process.
-func (Host) Simulate(w Workload, r *Result) error {
-	virtual.WithT(func(t *testing.T) { *r = Simulate(t, w) })
-	return nil
-}
-
 func openCache(args ServeArgs) (cache, error) {
-	ttl := args.Workload.ttl()
-	switch args.Workload.Cache {
+	switch args.Cache {
 	case "imdgo":
-		return openImdgo(args.Members, args.Index, ttl)
+		return openImdgo(args)
 	case "otter":
-		return newOtter(ttl)
+		return newOtter(args.TTL)
 	case "redis":
-		return newRedis(args.RedisAddr, ttl), nil
+		return newRedis(args.RedisAddr, args.TTL), nil
 	case "rueidis":
-		return newRueidis(args.RedisAddr, ttl)
+		return newRueidis(args.RedisAddr, args.TTL)
 	}
-	return nil, fmt.Errorf("unknown cache %q", args.Workload.Cache)
+	return nil, fmt.Errorf("unknown cache %q", args.Cache)
 }
 
-func openImdgo(members []string, index int, ttl time.Duration) (cache, error) {
+func openImdgo(args ServeArgs) (cache, error) {
 	errorsOnly := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
-	c, err := imdgo.New(imdgo.WithMembers(members...), imdgo.WithBindAddr(members[index]), imdgo.WithInsecure(),
+	c, err := imdgo.New(imdgo.WithMembers(args.Members...), imdgo.WithBindAddr(args.BindAddr),
+		imdgo.WithAdvertiseAddr(args.AdvertiseAddr),
+		imdgo.WithSecret("this secret is in the source, so it protects nothing"),
 		imdgo.WithMemoryBytes(imdgoMemory), imdgo.WithLogger(errorsOnly))
 	if err != nil {
 		return nil, err
@@ -77,5 +102,5 @@ func openImdgo(members []string, index int, ttl time.Duration) (cache, error) {
 	if err := c.WaitReady(ctx); err != nil {
 		return nil, err
 	}
-	return newImdgo(c, ttl)
+	return newImdgo(c, args.TTL)
 }

@@ -4,47 +4,92 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
+	"os"
 	"os/exec"
+	"runtime"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/inelpandzic/imdgo/bench/internal/delay"
+	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
 )
 
-// Measure runs w on new processes, after a warm-up of one TTL or w.Duration, whichever is shorter. Each instance is a
-// child that command returns, and that must serve a [Host]. The database and the clients run in this process.
-func Measure(ctx context.Context, w Workload, command func() *exec.Cmd) (r Result, err error) {
-	db := newDatabase(w.Query)
-	server := serve(db)
+const (
+	// preloadTime is how long the preload may take before its entries start to age. Only the large preloads take
+	// longer, and their TTLs are so long that it does not matter.
+	preloadTime = 250 * time.Millisecond
+	// warmup is the traffic before a measurement, which opens the connections.
+	warmup = 400 * time.Millisecond
+)
+
+// A Measurement is one round of a workload with one cache.
+type Measurement struct {
+	Workload Workload
+	Cache    string // one of Caches
+	Seed     uint64 // determines the requests
+	Duration time.Duration
+}
+
+// Measure runs m on new processes. Each instance is a child that runs this program in the same environment, where it
+// must serve a [Host]. The database and the clients run in this process.
+func Measure(ctx context.Context, m Measurement) (r Result, err error) {
+	t := newTraffic(m.Workload, m.Seed)
+	preloads, versions := replay(t, m.Cache != "otter")
+	db := newDatabase(m.Workload.Query, versions)
+	listenAddr, dialAddr, err := m.Workload.newAddr()
+	if err != nil {
+		return Result{}, err
+	}
+	server, _, err := serve(db, listenAddr)
+	if err != nil {
+		return Result{}, err
+	}
 	defer server.Close()
 
 	var d deployment
 	defer func() { err = errors.Join(err, d.stop()) }()
-	tables, err := d.start(ctx, ServeArgs{Workload: w, DatabaseURL: server.URL}, command)
+	tables, err := d.start(ctx, m, dialAddr)
 	if err != nil {
 		return Result{}, fmt.Errorf("starting the instances: %w", err)
 	}
-
-	g := newGenerator(w, db, tables)
-	if err := g.preload(ctx); err != nil {
-		return Result{}, err
+	if err := d.preload(ctx, m, preloads); err != nil {
+		return Result{}, fmt.Errorf("preloading: %w", err)
 	}
-	if _, err := g.run(ctx, min(w.ttl(), w.Duration)); err != nil {
+
+	g := &generator{traffic: t, database: db, instances: tables, versions: versions}
+	if _, err := g.run(ctx, warmup); err != nil {
 		return Result{}, err
 	}
 	before, err := d.cpu(ctx)
 	if err != nil {
 		return Result{}, err
 	}
-	r, err = g.run(ctx, w.Duration)
+	machine := process.CurrentMachineTimes()
+	r, err = g.run(ctx, m.Duration)
 	if err != nil {
 		return Result{}, err
 	}
+	r.Busy = process.CurrentMachineTimes().BusySince(machine)
 	after, err := d.cpu(ctx)
 	r.CPU = after - before
 	return r, err
+}
+
+// newAddr returns a free address for a server, and the address at which the instances reach it.
+func (w Workload) newAddr() (listenAddr, dialAddr string, err error) {
+	addrs, err := subprocess.FreeAddrs(1)
+	if err != nil {
+		return "", "", err
+	}
+	if w.Delay == 0 {
+		return addrs[0], addrs[0], nil
+	}
+	port := netip.MustParseAddrPort(addrs[0]).Port()
+	return netip.AddrPortFrom(delay.Local, port).String(), netip.AddrPortFrom(delay.Remote, port).String(), nil
 }
 
 // A deployment holds the processes of a service.
@@ -54,18 +99,28 @@ type deployment struct {
 }
 
 // start starts the processes, and returns a client of each instance once all are ready.
-func (d *deployment) start(ctx context.Context, args ServeArgs, command func() *exec.Cmd) (_ []table, err error) {
-	switch args.Workload.Cache {
-	case "imdgo":
-		args.Members, err = subprocess.FreeAddrs(instances)
-	case "redis", "rueidis":
-		d.redis, args.RedisAddr, err = system.StartRedisServer(ctx)
+func (d *deployment) start(ctx context.Context, m Measurement, databaseAddr string) ([]table, error) {
+	args := ServeArgs{Cache: m.Cache, TTL: m.Workload.TTL, DatabaseAddr: databaseAddr}
+	if m.Cache == "redis" || m.Cache == "rueidis" {
+		listenAddr, dialAddr, err := m.Workload.newAddr()
+		if err != nil {
+			return nil, err
+		}
+		d.redis, err = system.StartRedisServerAt(ctx, listenAddr)
+		if err != nil {
+			return nil, err
+		}
+		args.RedisAddr = dialAddr
 	}
-	if err != nil {
-		return nil, err
-	}
+	var bindAddrs []string
 	for range instances {
-		p, err := subprocess.Start(command())
+		listenAddr, dialAddr, err := m.Workload.newAddr()
+		if err != nil {
+			return nil, err
+		}
+		bindAddrs = append(bindAddrs, listenAddr)
+		args.Members = append(args.Members, dialAddr)
+		p, err := subprocess.Start(instanceCommand())
 		if err != nil {
 			return nil, err
 		}
@@ -73,20 +128,58 @@ func (d *deployment) start(ctx context.Context, args ServeArgs, command func() *
 	}
 
 	tables := make([]table, instances)
-	starting, ctx := errgroup.WithContext(ctx) // together, because imdgo needs a quorum
-	for i, p := range d.instances {
+	err := d.onAll(ctx, func(ctx context.Context, i int, p *subprocess.Process) error {
 		own := args
-		own.Index = i
-		starting.Go(func() error {
-			var url string
-			if err := p.Call(ctx, "Serve", own, &url); err != nil {
+		own.BindAddr = bindAddrs[i]
+		own.AdvertiseAddr = args.Members[i]
+		client := new(remoteTable)
+		tables[i] = client
+		return p.Call(ctx, "Serve", own, &client.addr)
+	})
+	return tables, err
+}
+
+func instanceCommand() *exec.Cmd {
+	cmd := subprocess.Command(nil)
+	cmd.Stderr = os.Stderr
+	return cmd
+}
+
+// preload gives each cache the state at the end of a replay, and returns when the traffic is due to continue.
+func (d *deployment) preload(ctx context.Context, m Measurement, preloads [instances]Preload) error {
+	err := d.onAll(ctx, func(ctx context.Context, i int, p *subprocess.Process) error {
+		return p.Call(ctx, "Touch", practiceRows(m.Workload, i), nil)
+	})
+	if err != nil {
+		return err
+	}
+	start := time.Now().Add(preloadTime)
+	err = d.onAll(ctx, func(ctx context.Context, i int, p *subprocess.Process) error {
+		return p.Call(ctx, "Store", StoreArgs{preloads[i].Loaded, start}, nil)
+	})
+	if err != nil {
+		return err
+	}
+	err = d.onAll(ctx, func(ctx context.Context, i int, p *subprocess.Process) error {
+		if m.Cache != "redis" { // the only cache that keeps nothing in the instances
+			if err := p.Call(ctx, "Touch", preloads[i].Hit, nil); err != nil {
 				return err
 			}
-			tables[i] = newRemoteTable(url)
-			return nil
-		})
+		}
+		return p.Call(ctx, "Collect", struct{}{}, nil)
+	})
+	runtime.GC()
+	time.Sleep(time.Until(start))
+	return err
+}
+
+// onAll calls f for all instances concurrently, and waits for the calls.
+func (d *deployment) onAll(ctx context.Context, f func(context.Context, int, *subprocess.Process) error) error {
+	calls, ctx := errgroup.WithContext(ctx)
+	for i, p := range d.instances {
+		calls.Go(func() error { return f(ctx, i, p) })
 	}
-	return tables, starting.Wait()
+	return calls.Wait()
 }
 
 // cpu returns the CPU time of all processes.

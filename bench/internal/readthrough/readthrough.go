@@ -1,5 +1,5 @@
 // Package readthrough measures a service whose instances read the rows of a database through a cache, and invalidate
-// the rows that they update. [Measure] runs it on real processes, and [Simulate] in virtual time.
+// the rows that they update. [Measure] runs it on real processes.
 package readthrough
 
 import (
@@ -18,124 +18,99 @@ import (
 const (
 	instances   = 3
 	updateShare = 0.01
-
-	zipfRows     = 20_000
-	zipfExponent = 1.01
-	zipfTTL      = 2 * time.Second // short, so that a round reaches a steady state
-
-	hotRows  = 500
-	hotShare = 0.9
-	hotTTL   = time.Hour
+	oneWay      = 200 * time.Microsecond
 )
 
-// A Workload describes the service and its traffic. Requests arrive at random times, regardless of pending ones, and
-// each goes to a random instance.
+// A Workload describes the service and its traffic.
 type Workload struct {
-	Cache    string        // one of Caches
-	Query    time.Duration // how long the database takes for a read
+	Name     string        // the percentage of hits in a cache that the instances share, and Reads
+	Rows     int           // in the database
+	Exponent float64       // of the Zipf distribution of the reads; updates are uniform
+	Reads    int           // per request, each after the one before
 	Rate     int           // requests per second to the service as a whole
-	Duration time.Duration
-
-	// FixedHits replaces the Zipf distribution. Nine in ten reads are of rows that every instance has cached, and the
-	// others of new rows, so all caches have the same hit ratio.
-	FixedHits bool
+	TTL      time.Duration // of every entry
+	Query    time.Duration // how long the database takes for a read
+	// Delay is how long a packet takes between an instance and the database, Redis or another instance. Unless it is
+	// zero, [Measure] must run in the namespace of package delay.
+	Delay time.Duration
 }
 
-func (w Workload) ttl() time.Duration {
-	if w.FixedHits {
-		return hotTTL
+// Workloads lists what the benchmark measures. At these rates, two cores are less than 60 % busy with any cache.
+// README.md and the labels in package report quote the parameters.
+var Workloads = []Workload{
+	{"99x5", 20_000, 1.5, 5, 300, 10 * time.Minute, time.Millisecond, oneWay},
+	{"99x1", 20_000, 1.6, 1, 500, 10 * time.Minute, time.Millisecond, oneWay},
+	{"90x5", 100_000, 1.2, 5, 300, 80 * time.Second, 10 * time.Millisecond, oneWay},
+	{"90x1", 20_000, 1.2, 1, 500, 90 * time.Second, time.Millisecond, oneWay},
+	{"56x1", 20_000, 1.01, 1, 500, 4 * time.Second, time.Millisecond, 0},
+}
+
+// A request reads rows, or updates one.
+type request struct {
+	gap      time.Duration // since the previous request
+	instance int
+	isUpdate bool
+	ids      []int
+}
+
+// traffic draws the requests of a workload. They arrive at random times, and each goes to a random instance.
+type traffic struct {
+	Workload
+	random *rand.Rand
+	zipf   func() int
+}
+
+func newTraffic(w Workload, seed uint64) *traffic {
+	random := rand.New(rand.NewPCG(seed, 1))
+	return &traffic{w, random, load.ZipfFrom(random, w.Rows, w.Exponent)}
+}
+
+func (t *traffic) next() request {
+	r := request{
+		gap:      time.Duration(t.random.ExpFloat64() * float64(time.Second) / float64(t.Rate)),
+		instance: t.random.IntN(instances),
+		isUpdate: t.random.Float64() < updateShare,
 	}
-	return zipfTTL
+	if r.isUpdate {
+		r.ids = []int{t.random.IntN(t.Rows)}
+		return r
+	}
+	r.ids = make([]int, t.Reads)
+	for i := range r.ids {
+		r.ids[i] = t.zipf()
+	}
+	return r
 }
 
 // A Result describes the requests of one measurement.
 type Result struct {
-	Reads   []Read
-	Updates int
-	// Stale counts the reads that returned an older row than an update that had returned before they started.
-	Stale     int
-	Queries   int
-	QueryTime time.Duration // the mean; in real time, timers make it longer than Workload.Query
-	CPU       time.Duration // of the instances and the Redis server; only from Measure
-	Messages  int           // writes to connections between instances; only from Simulate
+	Latencies       []time.Duration // of the requests that read
+	UpdateLatencies []time.Duration
+	Reads           int // of rows
+	// Stale counts the reads that returned an older row than an update that had returned before their request started.
+	Stale      int
+	QueryTimes []time.Duration // timers make them longer than Workload.Query
+	CPU        time.Duration   // of the instances and the Redis server
+	Busy       float64         // the share of the machine's CPU time that was in use; 0 if unknown
 }
 
-// A Read is a request that has returned a row.
-type Read struct {
-	Instance int
-	Latency  time.Duration
-}
-
-// Requests returns the number of reads and updates.
-func (r Result) Requests() int { return len(r.Reads) + r.Updates }
-
-// Latencies returns the latency of each read.
-func (r Result) Latencies() (latencies []time.Duration) {
-	for _, read := range r.Reads {
-		latencies = append(latencies, read.Latency)
-	}
-	return latencies
-}
-
-// MeanRead returns the mean latency of a read.
-func (r Result) MeanRead() time.Duration { return mean(r.Latencies()) }
+// Requests returns the number of requests that read or updated.
+func (r Result) Requests() int { return len(r.Latencies) + len(r.UpdateLatencies) }
 
 // QueriesPerThousand returns the number of queries per 1,000 reads.
 func (r Result) QueriesPerThousand() float64 {
-	return 1000 * float64(r.Queries) / float64(len(r.Reads))
+	return 1000 * float64(len(r.QueryTimes)) / float64(r.Reads)
 }
 
-// MessagesPerRequest returns the number of messages per request.
-func (r Result) MessagesPerRequest() float64 { return float64(r.Messages) / float64(r.Requests()) }
-
-// mean returns the mean of durations, or 0 if there are none.
-func mean(durations []time.Duration) time.Duration {
-	var sum time.Duration
-	for _, d := range durations {
-		sum += d
-	}
-	return sum / time.Duration(max(len(durations), 1))
-}
-
-// A generator sends the requests of a workload, which are the same for every cache, and checks the responses.
+// A generator sends requests, regardless of pending ones, and checks the responses.
 type generator struct {
-	workload  Workload
+	traffic   *traffic
 	database  *database
 	instances []table
-	random    *rand.Rand
-	zipf      func() int
-	newest    int // with FixedHits, the highest ID that has been read
 
-	mu       sync.Mutex  // guards the fields below
-	versions map[int]int // by ID, the highest version whose update has returned
+	mu       sync.Mutex // guards the fields below
+	versions []int      // by ID, the highest version whose update has returned
 	result   Result
-}
-
-func newGenerator(w Workload, db *database, instances []table) *generator {
-	return &generator{
-		workload:  w,
-		database:  db,
-		instances: instances,
-		random:    rand.New(rand.NewPCG(3, 4)),
-		zipf:      load.Zipf(zipfRows, zipfExponent),
-		newest:    hotRows,
-		versions:  make(map[int]int),
-	}
-}
-
-// preload caches the rows that FixedHits reads repeatedly. Each instance is the first to read some of them.
-func (g *generator) preload(ctx context.Context) error {
-	if !g.workload.FixedHits {
-		return nil
-	}
-	for turn := range instances {
-		for id := range hotRows {
-			if err := g.read(ctx, (id+turn)%instances, id); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }
 
 // run sends requests for the given time, and waits for the responses. It stops at the first failure.
@@ -144,78 +119,64 @@ func (g *generator) run(ctx context.Context, d time.Duration) (Result, error) {
 	g.database.takeQueries()
 	requests, sending := errgroup.WithContext(ctx)
 	start := time.Now()
-	for at := time.Duration(0); at < d && sending.Err() == nil; at += g.nextGap() {
+	for at := time.Duration(0); at < d && sending.Err() == nil; {
+		r := g.traffic.next()
+		at += r.gap
 		time.Sleep(time.Until(start.Add(at)))
-		instance := g.random.IntN(instances)
-		isUpdate := g.random.Float64() < updateShare
-		id := g.nextID(isUpdate)
 		requests.Go(func() error {
-			if isUpdate {
-				return g.update(sending, instance, id)
+			if r.isUpdate {
+				return g.update(sending, g.instances[r.instance], r.ids[0])
 			}
-			return g.read(sending, instance, id)
+			return g.read(sending, g.instances[r.instance], r.ids)
 		})
 	}
 	if err := requests.Wait(); err != nil {
 		return Result{}, err
 	}
-	queries := g.database.takeQueries()
-	g.result.Queries = len(queries)
-	g.result.QueryTime = mean(queries)
+	g.result.QueryTimes = g.database.takeQueries()
 	return g.result, context.Cause(ctx)
 }
 
-// nextGap returns the time until the next request.
-func (g *generator) nextGap() time.Duration {
-	return time.Duration(g.random.ExpFloat64() * float64(time.Second) / float64(g.workload.Rate))
-}
-
-// nextID returns the row of the next request.
-func (g *generator) nextID(isUpdate bool) int {
-	switch {
-	case !g.workload.FixedHits:
-		return g.zipf()
-	case isUpdate:
-		return hotRows // a row that is never read, so that the hit ratio stays the same
-	case g.random.Float64() < hotShare:
-		return g.random.IntN(hotRows)
-	}
-	g.newest++
-	return g.newest
-}
-
-func (g *generator) read(ctx context.Context, instance, id int) error {
+func (g *generator) read(ctx context.Context, instance table, ids []int) error {
+	current := make([]int, len(ids))
 	g.mu.Lock()
-	current := g.versions[id]
+	for i, id := range ids {
+		current[i] = g.versions[id]
+	}
 	g.mu.Unlock()
 
 	start := time.Now()
-	got, err := g.instances[instance].read(ctx, id)
+	rows, err := instance.read(ctx, ids)
 	latency := time.Since(start)
 	if err != nil {
-		return fmt.Errorf("reading row %d: %w", id, err)
-	}
-	if got.Product.ID != int64(id) {
-		return fmt.Errorf("reading row %d: got row %d", id, got.Product.ID)
+		return fmt.Errorf("reading rows %v: %w", ids, err)
 	}
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.result.Reads = append(g.result.Reads, Read{instance, latency})
-	if got.Version < current {
-		g.result.Stale++
+	g.result.Latencies = append(g.result.Latencies, latency)
+	g.result.Reads += len(ids)
+	for i, got := range rows {
+		if got.Product.ID != int64(ids[i]) {
+			return fmt.Errorf("reading row %d: got row %d", ids[i], got.Product.ID)
+		}
+		if got.Version < current[i] {
+			g.result.Stale++
+		}
 	}
 	return nil
 }
 
-func (g *generator) update(ctx context.Context, instance, id int) error {
-	updated, err := g.instances[instance].update(ctx, id)
+func (g *generator) update(ctx context.Context, instance table, id int) error {
+	start := time.Now()
+	rows, err := instance.update(ctx, []int{id})
+	latency := time.Since(start)
 	if err != nil {
 		return fmt.Errorf("updating row %d: %w", id, err)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.result.Updates++
-	g.versions[id] = max(g.versions[id], updated.Version)
+	g.result.UpdateLatencies = append(g.result.UpdateLatencies, latency)
+	g.versions[id] = max(g.versions[id], rows[0].Version)
 	return nil
 }

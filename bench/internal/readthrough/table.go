@@ -2,6 +2,7 @@ package readthrough
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,31 +14,37 @@ type row struct {
 	Version int // the number of updates
 }
 
-// A table holds a row for every ID. The database is one, and so is each instance of the service.
+func newRow(id, version int) row { return row{local.NewProduct(id), version} }
+
+// A table holds a row for every ID. The database is one, and so is each instance of the service. Its methods return
+// one row per ID.
 type table interface {
-	read(ctx context.Context, id int) (row, error)
-	// update increments a row's version, and returns the new row.
-	update(ctx context.Context, id int) (row, error)
+	read(ctx context.Context, ids []int) ([]row, error)
+	// update increments the versions of rows, and returns the new rows.
+	update(ctx context.Context, ids []int) ([]row, error)
 }
 
 // A database is a table whose reads take a fixed time, however many run at once. Updates take none.
 type database struct {
 	delay time.Duration
 
-	mu       sync.Mutex // guards the fields below
-	versions map[int]int
+	mu       sync.Mutex      // guards the fields below
+	versions []int           // by ID
 	queries  []time.Duration // how long each read took
 }
 
-func newDatabase(delay time.Duration) *database {
-	return &database{delay: delay, versions: make(map[int]int)}
+// newDatabase returns a database with the given versions, followed by the rows of [practiceRows].
+func newDatabase(delay time.Duration, versions []int) *database {
+	return &database{delay: delay, versions: slices.Concat(versions, make([]int, instances*practiceLoads))}
 }
 
-// read returns the row as it was at the start, so an update can overtake it.
-func (d *database) read(_ context.Context, id int) (row, error) {
+// read returns the rows as they were at the start, so an update can overtake it.
+func (d *database) read(_ context.Context, ids []int) (rows []row, _ error) {
 	start := time.Now()
 	d.mu.Lock()
-	version := d.versions[id]
+	for _, id := range ids {
+		rows = append(rows, newRow(id, d.versions[id]))
+	}
 	d.mu.Unlock()
 
 	time.Sleep(d.delay)
@@ -45,14 +52,17 @@ func (d *database) read(_ context.Context, id int) (row, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.queries = append(d.queries, time.Since(start))
-	return row{local.NewProduct(id), version}, nil
+	return rows, nil
 }
 
-func (d *database) update(_ context.Context, id int) (row, error) {
+func (d *database) update(_ context.Context, ids []int) (rows []row, _ error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.versions[id]++
-	return row{local.NewProduct(id), d.versions[id]}, nil
+	for _, id := range ids {
+		d.versions[id]++
+		rows = append(rows, newRow(id, d.versions[id]))
+	}
+	return rows, nil
 }
 
 // takeQueries returns the duration of each read since the last call.
@@ -70,14 +80,35 @@ type service struct {
 	database table
 }
 
-func (s service) read(ctx context.Context, id int) (row, error) {
-	return s.cache.getOrLoad(ctx, id, s.database.read)
+// read reads one row after the other, as a handler does that needs each to find the next.
+func (s service) read(ctx context.Context, ids []int) (rows []row, _ error) {
+	for _, id := range ids {
+		r, err := s.cache.getOrLoad(ctx, id, s.load)
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, r)
+	}
+	return rows, nil
 }
 
-func (s service) update(ctx context.Context, id int) (row, error) {
-	updated, err := s.database.update(ctx, id)
+func (s service) load(ctx context.Context, id int) (row, error) {
+	rows, err := s.database.read(ctx, []int{id})
 	if err != nil {
 		return row{}, err
 	}
-	return updated, s.cache.invalidate(ctx, id)
+	return rows[0], nil
+}
+
+func (s service) update(ctx context.Context, ids []int) ([]row, error) {
+	rows, err := s.database.update(ctx, ids)
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range ids {
+		if err := s.cache.invalidate(ctx, id); err != nil {
+			return nil, err
+		}
+	}
+	return rows, nil
 }

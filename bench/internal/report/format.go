@@ -51,16 +51,18 @@ func formatInt(v float64) string {
 // Format formats a value of this metric.
 func (m Metric) Format(v float64) string {
 	switch m {
-	case P50, P99, Max, CPUPerOp, Time, CollectorPerOp, Mean, QueryTime:
+	case P50, P99, Max, CPUPerOp, Time, CollectorPerOp, Mean, QueryTime, UpdateTime:
 		return Duration(v)
 	case HeapBytes, RSSBytes, LogBytes:
 		return fmt.Sprintf("%.0f B", v)
 	case Resident, LiveHeap:
 		return formatInt(v/(1<<20)) + " MiB"
-	case Collections, Queries, TotalQueries, PeakQueries, QueriesPerRead, Reads, StaleReads:
+	case Collections, Queries, TotalQueries, PeakQueries, Reads, StaleReads:
 		return formatInt(v)
 	case CorePercent:
 		return fmt.Sprintf("%.2f %%", v)
+	case BusyPercent:
+		return fmt.Sprintf("%.0f %%", v)
 	case Allocs:
 		return strings.TrimSuffix(fmt.Sprintf("%.2f", v), ".00")
 	}

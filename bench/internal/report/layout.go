@@ -16,7 +16,7 @@ type table struct {
 
 // tables returns all non-empty tables.
 func (r *Report) tables() (all []table) {
-	all = append(all, r.readThroughTable(), r.simulationTable(), r.queriesTable(), r.incidentTable())
+	all = append(all, r.latencyTable(), r.costTable(), r.queriesTable(), r.incidentTable())
 	all = append(all, r.loadTable("set", "Writes", "One entry per call, no TTL."))
 	all = append(all, r.loadTable("get", "Local reads",
 		"The cheapest read on the caller's node, which may be stale; 100 bytes, copied."))
@@ -122,11 +122,21 @@ func (r *Report) heapTable() table {
 }
 
 func (r *Report) idleTable() table {
-	t := table{title: "An idle cluster", caption: "All three nodes together.", header: []string{"", "CPU, of a core"}}
+	t := table{title: "An idle cluster", caption: "CPU time, as a share of one core. The entries have TTLs.",
+		header: []string{"", "all three instances", "per instance"}}
 	for _, system := range r.systems("idle") {
-		t.rows = append(t.rows, []string{system, r.formatRange("idle", system, CorePercent)})
+		t.rows = append(t.rows, []string{system, r.formatRange("idle", system, CorePercent), r.formatIdle(system)})
 	}
 	return t
+}
+
+// formatIdle returns the CPU time of one of the three instances of an idle cluster, or "" if it was not measured.
+func (r *Report) formatIdle(system string) string {
+	percent, ok := r.Lookup("idle", system, CorePercent)
+	if !ok {
+		return ""
+	}
+	return CorePercent.Format(percent / 3)
 }
 
 func (r *Report) failoverTable() table {

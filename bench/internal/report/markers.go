@@ -2,24 +2,30 @@ package report
 
 import "strings"
 
-// The markers that delimit the generated results in a document.
+// A Block is the marker with which generated results start in a document. They end with [EndMarker].
+type Block string
+
+// The blocks of the service with a database, and of all other results.
 const (
-	StartMarker = "<!-- results: written by the benchmark -->"
-	EndMarker   = "<!-- end of results -->"
+	ServiceBlock Block = "<!-- service results: written by the benchmark -->"
+	MainBlock    Block = "<!-- results: written by the benchmark -->"
 )
 
-// HasMarkers reports whether a document contains both markers.
-func HasMarkers(document string) bool {
-	_, rest, _ := strings.Cut(document, StartMarker)
+// EndMarker ends a [Block].
+const EndMarker = "<!-- end of results -->"
+
+// IsIn reports whether a document contains the block.
+func (b Block) IsIn(document string) bool {
+	_, rest, _ := strings.Cut(document, string(b))
 	return strings.Contains(rest, EndMarker)
 }
 
-// ReplaceResults puts text between the document's markers. If there are none, it returns text alone.
-func ReplaceResults(document, text string) string {
-	if !HasMarkers(document) {
+// Replace puts text into the document's block. If there is none, it returns text alone.
+func (b Block) Replace(document, text string) string {
+	if !b.IsIn(document) {
 		return text
 	}
-	before, rest, _ := strings.Cut(document, StartMarker)
+	before, rest, _ := strings.Cut(document, string(b))
 	_, after, _ := strings.Cut(rest, EndMarker)
-	return before + StartMarker + "\n\n" + strings.TrimSpace(text) + "\n\n" + EndMarker + after
+	return before + string(b) + "\n\n" + strings.TrimSpace(text) + "\n\n" + EndMarker + after
 }

@@ -4,15 +4,14 @@ import "strings"
 
 // queryWorkload describes one workload of the benchmark that counts database queries.
 type queryWorkload struct {
-	prefix  string // the case name without its last element, the number of instances
-	title   string
-	caption string
+	prefix string // the case name without its last element, the number of instances
+	title  string
 }
 
 var queryWorkloads = []queryWorkload{
-	{"queries/expiry/", "Entries expire", "3,000 keys, TTL of 15 s"},
-	{"queries/restart/", "Rolling restart", "3,000 cached keys, rollout of 30 s"},
-	{"queries/memory/", "The data does not fit", "300 MB of data, 32 MiB per instance"},
+	{"queries/expiry/", "Entries expire"},
+	{"queries/restart/", "Rolling restart"},
+	{"queries/memory/", "The data does not fit"},
 }
 
 const (

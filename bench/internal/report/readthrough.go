@@ -1,74 +1,78 @@
 package report
 
-import (
-	"fmt"
-	"strings"
-)
+import "slices"
 
-// readThroughReference is the cache to which the results of the service with a database are related.
-const readThroughReference = "otter"
+// DatabasePrefix starts the names of the cases of the service with a database.
+const DatabasePrefix = "database/"
 
-// simulationLabels maps the workload in the name of a simulated case to its label.
-var simulationLabels = map[string]string{"zipf": "Zipf", "hits": "90 % hits"}
+// A databaseWorkload describes one case of the service with a database.
+type databaseWorkload struct{ name, hits, reads, query string }
 
-func (r *Report) readThroughTable() table {
-	t := table{
-		title: "A service with a database",
-		caption: "Three processes serve HTTP requests for 20,000 rows (Zipf 1.01) with a TTL of 2 s; 1 % are " +
-			"updates. redis and rueidis share one server. Ratios to " + readThroughReference + " are in parentheses. " +
-			"Stale reads are those of all rounds.",
-		header: []string{"query", "", "mean read", "p99", "queries per 1,000 reads", "CPU per request", "stale reads",
-			"a query took"},
+var databaseWorkloads = []databaseWorkload{
+	{DatabasePrefix + "99x5", "99 % hits", "five reads", "1 ms query"},
+	{DatabasePrefix + "99x1", "99 % hits", "one read", "1 ms query"},
+	{DatabasePrefix + "90x5", "90 % hits", "five reads", "10 ms query"},
+	{DatabasePrefix + "90x1", "90 % hits", "one read", "1 ms query"},
+	{DatabasePrefix + "56x1", "56 % hits", "one read", "1 ms query, loopback"},
+}
+
+func (w databaseWorkload) label() string { return w.hits + ", " + w.reads + ", " + w.query }
+
+// databaseCaches lists the caches that the project's README compares, with their labels.
+var databaseCaches = []struct{ name, label string }{
+	{imdgoName, imdgoName},
+	{"otter", "otter per instance"},
+	{"redis", "Redis"},
+	{"rueidis", "rueidis"},
+}
+
+func (r *Report) latencyTable() table {
+	return table{
+		title: "A service with a database: latency",
+		caption: "Medians of the rounds, and their ranges. The first three columns describe the requests that read. " +
+			"The ratio is that of the mean to otter's.",
+		header: []string{"workload", "", "mean", "ratio", "p99", "mean of a request that updates", "a query took"},
+		rows: r.databaseRows(func(name, cache string) []string {
+			return []string{r.formatRange(name, cache, Mean), r.formatRatio(name, cache, "otter", Mean),
+				r.formatRange(name, cache, P99), r.formatRange(name, cache, UpdateTime),
+				r.formatMedian(name, cache, QueryTime)}
+		}),
 	}
-	for _, name := range r.cases("readthrough/") {
-		for _, cache := range r.systems(name) {
-			row := []string{queryLabel(name), cache}
-			for _, m := range []Metric{Mean, P99, QueriesPerRead, CPUPerOp} {
-				row = append(row, r.formatWithRatio(name, cache, m))
-			}
-			row = append(row, r.formatStaleReads(name, cache))
-			t.rows = append(t.rows, r.row(row, name, cache, QueryTime))
+}
+
+func (r *Report) costTable() table {
+	return table{
+		title: "A service with a database: stale reads, queries and CPU time",
+		caption: "Medians of the rounds, and their ranges. Stale reads are those of all rounds, followed by the " +
+			"median and range of one.",
+		header: []string{"workload", "", "stale reads", "per round", "queries per 1,000 reads", "CPU per request",
+			"the machine was busy"},
+		rows: r.databaseRows(func(name, cache string) []string {
+			return []string{r.formatStaleReads(name, cache), r.formatRange(name, cache, StaleReads),
+				r.formatRange(name, cache, QueriesPerRead), r.formatRange(name, cache, CPUPerOp),
+				r.formatRange(name, cache, BusyPercent)}
+		}),
+	}
+}
+
+// databaseRows returns a row for each measured workload and cache, which ends with the given cells.
+func (r *Report) databaseRows(cells func(name, cache string) []string) (rows [][]string) {
+	for _, w := range databaseWorkloads {
+		for _, cache := range r.systems(w.name) {
+			rows = append(rows, slices.Concat([]string{w.label(), cache}, cells(w.name, cache)))
 		}
 	}
-	return t
+	return rows
 }
 
-func (r *Report) simulationTable() table {
-	t := table{
-		title: "A service with a database, in virtual time",
-		caption: "Three instances receive 3,000 requests per second for 4 s; 1 % are updates. A round trip between " +
-			"them takes 0.5 ms. Ratios to " + readThroughReference + " are in parentheses.",
-		header: []string{"reads", "query", "", "mean read", "p99", "queries per 1,000 reads", "stale reads",
-			"messages per request", "round trips of a miss on a follower"},
+// stalePerThousand returns the stale reads per 1,000 reads of all rounds, or false if nothing was measured.
+func (r *Report) stalePerThousand(name, cache string) (float64, bool) {
+	stale := r.find(name, cache, StaleReads)
+	reads := r.find(name, cache, Reads)
+	if stale == nil || reads == nil {
+		return 0, false
 	}
-	for _, name := range r.cases("simulated/") {
-		workload := simulationLabels[strings.Split(name, "/")[1]]
-		for _, cache := range r.systems(name) {
-			row := []string{workload, queryLabel(name), cache}
-			for _, m := range []Metric{Mean, P99, QueriesPerRead} {
-				row = append(row, r.formatWithRatio(name, cache, m))
-			}
-			row = append(row, r.formatStaleReads(name, cache))
-			t.rows = append(t.rows, r.row(row, name, cache, Messages, RoundTrips))
-		}
-	}
-	return t
-}
-
-// queryLabel returns the database's time per query, with which the name of a case ends.
-func queryLabel(name string) string {
-	query := name[strings.LastIndex(name, "/")+1:]
-	return strings.TrimSuffix(query, "ms") + " ms"
-}
-
-// formatWithRatio returns the formatted median, followed by its ratio to readThroughReference if there is one.
-func (r *Report) formatWithRatio(name, cache string, m Metric) string {
-	median := r.formatMedian(name, cache, m)
-	ratio := r.formatRatio(name, cache, readThroughReference, m)
-	if ratio == "" || cache == readThroughReference {
-		return median
-	}
-	return fmt.Sprintf("%s (%s)", median, ratio)
+	return 1000 * stale.total() / reads.total(), true
 }
 
 // formatStaleReads returns the total of all rounds, because a median would hide a rare stale read. It returns "" if

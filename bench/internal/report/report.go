@@ -64,8 +64,8 @@ const (
 	StaleReads     Metric = "stale reads"
 	QueriesPerRead Metric = "queries per 1,000 reads"
 	QueryTime      Metric = "ns per query"
-	Messages       Metric = "messages per request"
-	RoundTrips     Metric = "round trips per miss on a follower"
+	UpdateTime     Metric = "mean ns of an update"
+	BusyPercent    Metric = "percent of the machine"
 )
 
 // A Result holds one metric of one system in one case, with one value per round.

@@ -36,6 +36,14 @@ func sample() *Report {
 		r.Add("heap", cache, HeapBytes, 300)
 		r.Add("heap", cache, LogBytes, 60)
 	}
+	for i, cache := range databaseCaches {
+		for _, w := range databaseWorkloads[:2] {
+			for _, m := range []Metric{Mean, P99, CPUPerOp, QueriesPerRead, Reads} {
+				r.Add(w.name, cache.name, m, 1e6*float64(i+1))
+			}
+			r.Add(w.name, cache.name, StaleReads, float64(i%2))
+		}
+	}
 	r.Note("something\nwith more to it")
 	return r
 }
@@ -79,7 +87,7 @@ func TestTablesContainAllResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"Writes", "redis-wait", "3,000 – 3,000", "a 1, b 2", "300 B", "60 B", "Skipped cases",
-		"The data does not fit"} {
+		"The data does not fit", "99 % hits, one read"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("the text lacks %q:\n%s", want, &text)
 		}
@@ -126,25 +134,46 @@ func TestIncidentsAreComparedWithTheSameCacheUndisturbed(t *testing.T) {
 	}
 }
 
-func TestReadThroughShowsRatiosAndEveryStaleRead(t *testing.T) {
-	const name = "readthrough/10ms"
+func TestServiceShowsRangesAndEveryStaleRead(t *testing.T) {
+	w := databaseWorkloads[0]
 	r := new(Report)
-	for _, stale := range []float64{0, 2, 0} {
-		r.Add(name, "otter", Mean, 4e6)
-		r.Add(name, "redis", Mean, 5e6)
-		r.Add(name, "redis", Reads, 1000)
-		r.Add(name, "redis", StaleReads, stale)
+	for round, stale := range []float64{0, 2, 0} {
+		r.Add(w.name, "otter", Mean, 4e6)
+		r.Add(w.name, "redis", Mean, 4e6+1e6*float64(round))
+		r.Add(w.name, "redis", Reads, 1000)
+		r.Add(w.name, "redis", StaleReads, stale)
 	}
-	want := [][]string{
-		{"10 ms", "otter", "4.00 ms", "", "", "", "", ""},
-		{"10 ms", "redis", "5.00 ms (1.25)", "", "", "", "2 of 3,000", ""},
+	want := []string{w.label(), "redis", "5.00 ms (4.00 ms – 6.00 ms)", "1.25", "", "", ""}
+	if got := r.latencyTable().rows[1]; !reflect.DeepEqual(got, want) {
+		t.Errorf("latency = %q, want %q", got, want)
 	}
-	if got := r.readThroughTable().rows; !reflect.DeepEqual(got, want) {
-		t.Errorf("rows = %q, want %q", got, want)
+	want = []string{w.label(), "redis", "2 of 3,000", "0 (0 – 2)", "", "", ""}
+	if got := r.costTable().rows[1]; !reflect.DeepEqual(got, want) {
+		t.Errorf("costs = %q, want %q", got, want)
 	}
-	const row = "| 10 ms | Redis | 2 of 3,000 | (not measured) | 5.00 ms | (not measured) | (not measured) |"
-	if got := Summary(r); !strings.Contains(got, row) {
-		t.Errorf("the summary lacks %q:\n%s", row, got)
+	var chart bytes.Buffer
+	if err := SVG(&chart, r); err != nil || !strings.Contains(chart.String(), ">0.67</text>") {
+		t.Errorf("the chart lacks 0.67 stale reads per 1,000 (error: %v):\n%s", err, &chart)
+	}
+}
+
+func TestServiceSummary(t *testing.T) {
+	const name = DatabasePrefix + "90x1"
+	r := &Report{Versions: map[string]string{"github.com/inelpandzic/imdgo": "abc123"}}
+	for _, busy := range []float64{20, 41, 30} {
+		r.Add(name, imdgoName, Mean, 620e3)
+		r.Add(name, imdgoName, P99, 12.5e6)
+		r.Add(name, imdgoName, CPUPerOp, 417e3)
+		r.Add(name, imdgoName, UpdateTime, 3e6)
+		r.Add(name, "redis", BusyPercent, busy)
+		r.Add("idle", "imdgo-secret", CorePercent, 2.7)
+	}
+	got := ServiceSummary(r)
+	for _, want := range []string{"| 90 % hits, one read, 1 ms query | 0.62 / 12.5 / 0.42 | (not measured) |",
+		"mean | 3.00 | (not measured) |", "of 3 rounds", "commit abc123", "at most 41 % busy", "0.90 % of a core"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the summary lacks %q:\n%s", want, got)
+		}
 	}
 }
 
@@ -187,20 +216,20 @@ func TestSVGIsWellFormed(t *testing.T) {
 				rects++
 			}
 		}
-		if want := map[string]int{"sample": 1 + 2*2, "nothing": 1}[name]; rects != want {
+		if want := map[string]int{"sample": 1 + 2*(4+2+4), "nothing": 1}[name]; rects != want {
 			t.Errorf("%s: %d rectangles, want %d", name, rects, want)
 		}
 	}
 }
 
-func TestBarsShareOneScale(t *testing.T) {
+func TestBarsAreProportionalWithinTheirGroup(t *testing.T) {
 	var out bytes.Buffer
 	if err := SVG(&out, sample()); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`width="38"`, `width="152"`} { // 100 and 400 queries
-		if strings.Count(out.String(), want) != 2 {
-			t.Errorf("want two bars with %s:\n%s", want, &out)
+	for _, want := range []string{`width="32"`, `width="64"`, `width="96"`} { // a quarter of the longest, and so on
+		if strings.Count(out.String(), want) != 4 {
+			t.Errorf("want a bar with %s in two panels of two workloads:\n%s", want, &out)
 		}
 	}
 }
@@ -216,13 +245,17 @@ func TestJSONIsReadBack(t *testing.T) {
 	}
 }
 
-func TestReplaceResults(t *testing.T) {
-	document := "before\n" + StartMarker + "\nold\n" + EndMarker + "\nafter\n"
-	want := "before\n" + StartMarker + "\n\nnew\n\n" + EndMarker + "\nafter\n"
-	if got := ReplaceResults(document, "new\n"); got != want || ReplaceResults(got, "new") != want {
+func TestReplaceKeepsTheOtherBlock(t *testing.T) {
+	service := "before\n" + string(ServiceBlock) + "\nkept\n" + EndMarker + "\n"
+	document := service + string(MainBlock) + "\nold\n" + EndMarker + "\nafter\n"
+	want := service + string(MainBlock) + "\n\nnew\n\n" + EndMarker + "\nafter\n"
+	if got := MainBlock.Replace(document, "new\n"); got != want || MainBlock.Replace(got, "new") != want {
 		t.Errorf("got %q, want %q, also after a second replacement", got, want)
 	}
-	if got := ReplaceResults("no marks", "new"); got != "new" {
+	if got := ServiceBlock.Replace(document, "new"); strings.Contains(got, "kept") || !strings.Contains(got, "old") {
+		t.Errorf("got %q, want only the first block replaced", got)
+	}
+	if got := MainBlock.Replace("no marks", "new"); got != "new" {
 		t.Errorf("without markers: got %q, want only the new text", got)
 	}
 }

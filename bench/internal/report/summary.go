@@ -9,44 +9,82 @@ import (
 
 const notMeasured = "(not measured)"
 
-// Summary returns the short tables for the project's README.
+// Summary returns the table of single operations for the project's README.
 func Summary(r *Report) string {
 	s := &summary{report: r}
+	return s.format(s.operationsTable()) + "\n"
+}
+
+// ServiceSummary returns the table of the service with a database for the project's README.
+func ServiceSummary(r *Report) string {
+	s := &summary{report: r}
+	text := s.format(s.serviceTable())
+	idle := cmp.Or(r.formatIdle("imdgo-secret"), notMeasured)
+	return fmt.Sprintf("%s The machine was at most %s busy. An idle imdgo instance takes %s of a core.\n", text,
+		r.formatBusiest(), idle)
+}
+
+// summary builds a table for the project's README.
+type summary struct {
+	report *Report
+	rounds []int // the number of rounds behind each median in the table
+}
+
+// format returns t, followed by a sentence on its origin.
+func (s *summary) format(t table) string {
 	var b strings.Builder
-	for _, t := range []table{s.serviceTable(), s.operationsTable()} {
-		t.markdown(&b)
-		b.WriteString("\n")
-	}
-	fmt.Fprintf(&b, "Medians of %s rounds on one machine (%s, %d cores) at commit %s. Stale reads are totals.\n",
-		s.formatRounds(), r.Machine.CPU, r.Machine.Cores, r.Versions["github.com/inelpandzic/imdgo"])
+	t.markdown(&b)
+	r := s.report
+	fmt.Fprintf(&b, "\nMedians of %s rounds on one machine (%s, %d cores) at commit %s.", s.formatRounds(),
+		r.Machine.CPU, r.Machine.Cores, r.Versions["github.com/inelpandzic/imdgo"])
 	return b.String()
 }
 
-// summary builds the tables of [Summary].
-type summary struct {
-	report *Report
-	rounds []int // the number of rounds behind each median in the tables
+func (s *summary) serviceTable() table {
+	t := table{header: []string{"ms per request: mean / p99 / CPU time"}}
+	for _, cache := range databaseCaches {
+		t.header = append(t.header, cache.label)
+	}
+	addRow := func(label, name string, metrics ...Metric) {
+		row := []string{label}
+		for _, cache := range databaseCaches {
+			row = append(row, s.milliseconds(name, cache.name, metrics))
+		}
+		t.rows = append(t.rows, row)
+	}
+	for _, w := range databaseWorkloads {
+		addRow(w.label(), w.name, Mean, P99, CPUPerOp)
+	}
+	addRow("An update at 90 % hits and one read: mean", DatabasePrefix+"90x1", UpdateTime)
+	return t
 }
 
-func (s *summary) serviceTable() table {
-	caches := []struct{ name, label string }{
-		{imdgoName, imdgoName},
-		{"otter", "otter per instance"},
-		{"redis", "Redis"},
+// milliseconds returns the medians of some times, and records their numbers of rounds.
+func (s *summary) milliseconds(name, system string, metrics []Metric) string {
+	var texts []string
+	for _, m := range metrics {
+		f := s.report.find(name, system, m)
+		if f == nil {
+			return notMeasured
+		}
+		s.rounds = append(s.rounds, len(f.Values))
+		texts = append(texts, threeDigits(f.Median/1e6))
 	}
-	t := table{header: []string{"query time", "cache", "stale reads", "queries per 1,000 reads", "mean read", "p99",
-		"CPU per request"}}
-	for _, name := range s.report.cases("readthrough/") {
-		for _, cache := range caches {
-			stale := cmp.Or(s.report.formatStaleReads(name, cache.name), notMeasured)
-			row := []string{queryLabel(name), cache.label, stale}
-			for _, m := range []Metric{QueriesPerRead, Mean, P99, CPUPerOp} {
-				row = append(row, s.median(name, cache.name, m))
-			}
-			t.rows = append(t.rows, row)
+	return strings.Join(texts, " / ")
+}
+
+// formatBusiest returns the machine's highest busy share in any round.
+func (r *Report) formatBusiest() string {
+	var shares []float64
+	for _, f := range r.Results {
+		if f.Metric == BusyPercent {
+			shares = append(shares, f.Max)
 		}
 	}
-	return t
+	if len(shares) == 0 {
+		return notMeasured
+	}
+	return BusyPercent.Format(slices.Max(shares))
 }
 
 func (s *summary) operationsTable() table {

@@ -10,17 +10,22 @@ import (
 
 // Chart dimensions, in SVG user units.
 const (
-	margin      = 28
-	gap         = 32 // between the panels
-	panelWidth  = 240
-	panelTop    = 108
-	width       = 2*margin + 3*panelWidth + 2*gap
-	height      = 340
-	labelWidth  = 56
-	valueWidth  = 32
-	barHeight   = 18
-	barStep     = 23 // vertical distance from one bar to the next
-	groupHeight = 84 // height of the bars and heading for one number of instances
+	margin      = 24
+	cachesLeft  = margin + 146 // the labels of the caches follow those of the workloads
+	panelsLeft  = cachesLeft + 62
+	panelWidth  = 196
+	valueWidth  = 68 // the room for a number after the longest bar
+	width       = panelsLeft + 3*panelWidth + margin
+	groupsTop   = 116
+	barHeight   = 12
+	barStep     = 16 // vertical distance from one bar to the next
+	groupHeight = 4*barStep + 16
+)
+
+const (
+	chartTitle    = "Three instances of a service read a database through a cache"
+	chartSubtitle = "Shorter is better. Each group of bars has its own scale. otter is a local cache per instance, " +
+		"and rueidis one in front of Redis."
 )
 
 // style gives the chart its own background, so that it is legible with any page theme.
@@ -30,53 +35,103 @@ const style = `
   @media (prefers-color-scheme:dark){.ground{fill:#0d1117;stroke:#3d444d} .rule{stroke:#3d444d} .text{fill:#f0f6fc} .soft{fill:#9198a1} .peer{fill:#59636e} .ours{fill:#4493f8}}
 `
 
-// SVG draws a bar chart of the database query counts, with one panel per workload. All bars have the same scale.
+// A panel is one column of the chart.
+type panel struct {
+	title, unit string
+	value       func(name, cache string) (float64, bool)
+	format      func(float64) string
+}
+
+func (r *Report) panels() []panel {
+	median := func(m Metric) func(name, cache string) (float64, bool) {
+		return func(name, cache string) (float64, bool) { return r.Lookup(name, cache, m) }
+	}
+	milliseconds := func(ns float64) string { return threeDigits(ns/1e6) + " ms" }
+	count := func(v float64) string {
+		if v == 0 {
+			return "0"
+		}
+		return Count(v)
+	}
+	return []panel{
+		{"Latency", "mean of a request that reads", median(Mean), milliseconds},
+		{"Stale reads", "per 1,000 reads", r.stalePerThousand, count},
+		{"Database queries", "per 1,000 reads", median(QueriesPerRead), count},
+	}
+}
+
+// SVG draws a bar chart of the service with a database: a row per workload, and a panel per metric.
 func SVG(w io.Writer, r *Report) error {
+	height := groupsTop + len(databaseWorkloads)*groupHeight + 8
 	out := bufio.NewWriter(w)
 	fmt.Fprintf(out, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" width="%[1]d" height="%[2]d" `+
-		`role="img">`+"\n<title>%s</title>\n<style>%s</style>\n", width, height, queriesTitle, style)
+		`role="img">`+"\n<title>%s</title>\n<style>%s</style>\n", width, height, chartTitle, style)
 	fmt.Fprintf(out, `<rect class="ground" x="0.5" y="0.5" width="%d" height="%d" rx="10"/>`+"\n", width-1, height-1)
-	label(out, margin, 42, "h1 text", queriesTitle)
-	label(out, margin, 64, "soft", "imdgo compared with one otter cache per instance. Fewer is better.")
-	longest := 1.0
-	for _, f := range r.Results {
-		if f.Metric == Queries {
-			longest = max(longest, f.Median)
-		}
+	label(out, margin, 38, "h1 text", chartTitle)
+	label(out, margin, 59, "soft", chartSubtitle)
+	panels := r.panels()
+	for i, p := range panels {
+		label(out, panelsLeft+i*panelWidth, groupsTop-26, "h2 text", p.title)
+		label(out, panelsLeft+i*panelWidth, groupsTop-9, "soft", p.unit)
 	}
-	for i, workload := range queryWorkloads {
-		r.drawPanel(out, workload, margin+i*(panelWidth+gap), (panelWidth-labelWidth-valueWidth)/longest)
+	for row, workload := range databaseWorkloads {
+		y := groupsTop + row*groupHeight
+		fmt.Fprintf(out, `<path class="rule" d="M%d %d.5h%d"/>`+"\n", margin, y, width-2*margin)
+		top := y + 10
+		drawLabels(out, workload, top)
+		for i, p := range panels {
+			p.drawBars(out, workload.name, panelsLeft+i*panelWidth, top)
+		}
 	}
 	fmt.Fprintln(out, "</svg>")
 	return out.Flush()
 }
 
-// drawPanel draws a group of bars for each number of instances. scale is the length of a bar per query.
-func (r *Report) drawPanel(w io.Writer, workload queryWorkload, x int, scale float64) {
-	label(w, x, panelTop, "h2 text", workload.title)
-	label(w, x, panelTop+20, "soft", workload.caption)
-	fmt.Fprintf(w, `<path class="rule" d="M%d %d.5h%d"/>`+"\n", x, panelTop+32, panelWidth)
-	for group, name := range r.cases(workload.prefix) {
-		top := panelTop + 60 + group*groupHeight
-		label(w, x, top, "soft", strings.TrimPrefix(name, workload.prefix)+" instances")
-		for i, cache := range []string{imdgoName, "otter"} {
-			count, ok := r.Lookup(name, cache, Queries)
-			if !ok {
-				continue
-			}
-			barClass := "peer"
-			textClass := "text"
-			if cache == imdgoName {
-				barClass = "ours"
-				textClass = "ours strong"
-			}
-			y := top + 10 + i*barStep
-			length := max(1, int(count*scale+0.5))
-			label(w, x, y+14, textClass, cache)
-			fmt.Fprintf(w, `<rect class="%s" x="%d" y="%d" width="%d" height="%d" rx="2"/>`+"\n", barClass,
-				x+labelWidth, y, length, barHeight)
-			label(w, x+labelWidth+length+6, y+14, textClass, Queries.Format(count))
+// baseline returns the y coordinate of the text beside the bar with the given index.
+func baseline(top, index int) int { return top + index*barStep + barHeight - 1 }
+
+// classesOf returns the CSS classes of a cache's bar and text.
+func classesOf(cache string) (bar, text string) {
+	if cache == imdgoName {
+		return "ours", "ours strong"
+	}
+	return "peer", "text"
+}
+
+// drawLabels names the workload and the caches of a row.
+func drawLabels(w io.Writer, workload databaseWorkload, top int) {
+	label(w, margin, baseline(top, 0), "text strong", workload.hits)
+	label(w, margin, baseline(top, 1), "soft", workload.reads)
+	label(w, margin, baseline(top, 2), "soft", workload.query)
+	for i, cache := range databaseCaches {
+		_, class := classesOf(cache.name)
+		name, _, _ := strings.Cut(cache.label, " ")
+		label(w, cachesLeft, baseline(top, i), class, name)
+	}
+}
+
+// drawBars draws a bar for each cache that was measured in the named case. The longest fills the panel.
+func (p panel) drawBars(w io.Writer, name string, x, top int) {
+	longest := 0.0
+	for _, cache := range databaseCaches {
+		v, _ := p.value(name, cache.name)
+		longest = max(longest, v)
+	}
+	for i, cache := range databaseCaches {
+		barClass, textClass := classesOf(cache.name)
+		v, ok := p.value(name, cache.name)
+		if !ok {
+			label(w, x, baseline(top, i), "soft", notMeasured)
+			continue
 		}
+		textLeft := x
+		if v > 0 {
+			length := max(1, int(v/longest*(panelWidth-valueWidth)+0.5))
+			fmt.Fprintf(w, `<rect class="%s" x="%d" y="%d" width="%d" height="%d" rx="2"/>`+"\n", barClass, x,
+				top+i*barStep, length, barHeight)
+			textLeft += length + 6
+		}
+		label(w, textLeft, baseline(top, i), textClass, p.format(v))
 	}
 }
 

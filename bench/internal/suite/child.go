@@ -33,7 +33,7 @@ func ServeIfChild() {
 	nodeHost := new(node.Host)
 	cacheHost := new(local.Host)
 	hosts := map[string]any{nodeRole: nodeHost, cacheRole: cacheHost, queriesRole: queries.Host{},
-		readThroughRole: readthrough.Host{}}
+		readThroughRole: new(readthrough.Host)}
 	host, isChild := hosts[os.Getenv(childEnv)]
 	if !isChild {
 		return

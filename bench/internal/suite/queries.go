@@ -14,8 +14,7 @@ import (
 )
 
 // queryCases are the workloads whose database queries are counted. Each runs once per element of queryInstances,
-// which is appended to the case name, as in queries/expiry/3. The captions in package report quote their
-// parameters.
+// which is appended to the case name, as in queries/expiry/3. README.md quotes their parameters.
 var queryCases = []struct {
 	name, title string
 	workload    queries.Workload

@@ -86,16 +86,22 @@ func StartRedisServer(ctx context.Context) (server Node, addr string, err error)
 	if err != nil {
 		return nil, "", err
 	}
-	server, err = startRedis(NodeConfig{Addrs: [][]string{addrs}, Dir: os.TempDir()}, false)
+	server, err = StartRedisServerAt(ctx, addrs[0])
+	return server, addrs[0], err
+}
+
+// StartRedisServerAt is like [StartRedisServer], for a server that listens on addr.
+func StartRedisServerAt(ctx context.Context, addr string) (Node, error) {
+	server, err := startRedis(NodeConfig{Addrs: [][]string{{addr}}, Dir: os.TempDir()}, false)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	if err := server.Ready(ctx); err != nil {
-		return nil, "", errors.Join(err, server.Close())
+		return nil, errors.Join(err, server.Close())
 	}
-	return server, addrs[0], nil
+	return server, nil
 }
 
 func startRedis(p NodeConfig, wait bool) (Node, error) {
@@ -104,7 +110,8 @@ func startRedis(p NodeConfig, wait bool) (Node, error) {
 		return nil, err
 	}
 	args := []string{"--bind", host, "--port", strconv.Itoa(port), "--dir", p.Dir, "--save", "", "--appendonly", "no",
-		"--daemonize", "no", "--repl-diskless-sync-delay", "0", "--loglevel", "warning"}
+		"--daemonize", "no", "--repl-diskless-sync-delay", "0", "--loglevel", "warning",
+		"--protected-mode", "no"} // host is a loopback address, or one in a namespace of the benchmark
 	if p.Index != 0 {
 		args = append(args, "--replicaof", strings.Replace(p.Addrs[0][0], ":", " ", 1))
 	}
