@@ -38,11 +38,11 @@ type Workload struct {
 // Workloads lists what the benchmark measures. At these rates, two cores are less than 60 % busy with any cache.
 // README.md and the labels in package report quote the parameters.
 var Workloads = []Workload{
-	{"99x5", 20_000, 1.5, 5, 300, 10 * time.Minute, time.Millisecond, oneWay},
+	{"99x5", 20_000, 1.47, 5, 300, 10 * time.Minute, time.Millisecond, oneWay},
 	{"99x1", 20_000, 1.6, 1, 500, 10 * time.Minute, time.Millisecond, oneWay},
 	{"90x5", 100_000, 1.2, 5, 300, 80 * time.Second, 10 * time.Millisecond, oneWay},
 	{"90x1", 20_000, 1.2, 1, 500, 90 * time.Second, time.Millisecond, oneWay},
-	{"56x1", 20_000, 1.01, 1, 500, 4 * time.Second, time.Millisecond, 0},
+	{"56x1", 20_000, 1.01, 1, 500, 3500 * time.Millisecond, time.Millisecond, 0},
 }
 
 // A request reads rows, or updates one.

@@ -41,7 +41,7 @@ func sample() *Report {
 			for _, m := range []Metric{Mean, P99, CPUPerOp, QueriesPerRead, Reads} {
 				r.Add(w.name, cache.name, m, 1e6*float64(i+1))
 			}
-			r.Add(w.name, cache.name, StaleReads, float64(i%2))
+			r.Add(w.name, cache.name, StaleReads, float64(i%2*(i+1)))
 		}
 	}
 	r.Note("something\nwith more to it")
