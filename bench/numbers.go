@@ -28,7 +28,7 @@ var (
 
 // serviceRuns must take at most 22 minutes together.
 var serviceRuns = []string{
-	"-cases database -rounds 10 -duration 3500ms -systems redis -caches imdgo,otter,rueidis",
+	"-cases database -rounds 10 -duration 4s -systems redis -caches imdgo,otter,rueidis",
 	"-cases idle -rounds 10 -idle 5s -systems imdgo-secret -caches imdgo",
 }
 

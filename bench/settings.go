@@ -199,6 +199,13 @@ func (s settings) allSteps() []settings {
 	return s.steps
 }
 
+// hasClusters reports whether a selected case may run the systems as they describe themselves. The service with a
+// database does not: it has a single Redis server.
+func (s settings) hasClusters() bool {
+	isOther := func(name string) bool { return !strings.HasPrefix(name+"/", report.DatabasePrefix) }
+	return len(s.options.Cases) == 0 || slices.ContainsFunc(s.options.Cases, isOther)
+}
+
 // command returns the command line, quoted for a shell.
 func (s settings) command() string {
 	words := []string{"go run ."}
@@ -223,7 +230,8 @@ func newReport(s settings) *report.Report {
 			step.options.Rounds, step.options.Duration))
 		maps.Copy(r.Versions, versions(step.options))
 		for _, sys := range step.options.Systems {
-			if description := sys.Title + ": " + sys.Description; !slices.Contains(systems, description) {
+			description := sys.Title + ": " + sys.Description
+			if step.hasClusters() && !slices.Contains(systems, description) {
 				systems = append(systems, description)
 			}
 		}
