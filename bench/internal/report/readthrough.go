@@ -6,17 +6,15 @@ import "slices"
 const DatabasePrefix = "database/"
 
 // A databaseWorkload describes one case of the service with a database.
-type databaseWorkload struct{ name, hits, reads, query string }
+type databaseWorkload struct{ name, label string }
 
 var databaseWorkloads = []databaseWorkload{
-	{DatabasePrefix + "99x5", "99 % hits", "five reads", "1 ms query"},
-	{DatabasePrefix + "99x1", "99 % hits", "one read", "1 ms query"},
-	{DatabasePrefix + "90x5", "90 % hits", "five reads", "10 ms query"},
-	{DatabasePrefix + "90x1", "90 % hits", "one read", "1 ms query"},
-	{DatabasePrefix + "56x1", "56 % hits", "one read", "1 ms query, loopback"},
+	{DatabasePrefix + "99x5", "99 % hits, five reads, 1 ms query"},
+	{DatabasePrefix + "99x1", "99 % hits, one read, 1 ms query"},
+	{DatabasePrefix + "90x5", "90 % hits, five reads, 10 ms query"},
+	{DatabasePrefix + "90x1", "90 % hits, one read, 1 ms query"},
+	{DatabasePrefix + "56x1", "56 % hits, one read, 1 ms query, loopback"},
 }
-
-func (w databaseWorkload) label() string { return w.hits + ", " + w.reads + ", " + w.query }
 
 // databaseCaches lists the caches that the project's README compares, with their labels.
 var databaseCaches = []struct{ name, label string }{
@@ -59,7 +57,7 @@ func (r *Report) costTable() table {
 func (r *Report) databaseRows(cells func(name, cache string) []string) (rows [][]string) {
 	for _, w := range databaseWorkloads {
 		for _, cache := range r.systems(w.name) {
-			rows = append(rows, slices.Concat([]string{w.label(), cache}, cells(w.name, cache)))
+			rows = append(rows, slices.Concat([]string{w.label, cache}, cells(w.name, cache)))
 		}
 	}
 	return rows

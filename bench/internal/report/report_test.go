@@ -143,11 +143,11 @@ func TestServiceShowsRangesAndEveryStaleRead(t *testing.T) {
 		r.Add(w.name, "redis", Reads, 1000)
 		r.Add(w.name, "redis", StaleReads, stale)
 	}
-	want := []string{w.label(), "redis", "5.00 ms (4.00 ms – 6.00 ms)", "1.25", "", "", ""}
+	want := []string{w.label, "redis", "5.00 ms (4.00 ms – 6.00 ms)", "1.25", "", "", ""}
 	if got := r.latencyTable().rows[1]; !reflect.DeepEqual(got, want) {
 		t.Errorf("latency = %q, want %q", got, want)
 	}
-	want = []string{w.label(), "redis", "2 of 3,000", "0 (0 – 2)", "", "", ""}
+	want = []string{w.label, "redis", "2 of 3,000", "0 (0 – 2)", "", "", ""}
 	if got := r.costTable().rows[1]; !reflect.DeepEqual(got, want) {
 		t.Errorf("costs = %q, want %q", got, want)
 	}
@@ -227,7 +227,7 @@ func TestBarsAreProportionalWithinTheirGroup(t *testing.T) {
 	if err := SVG(&out, sample()); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`width="32"`, `width="64"`, `width="96"`} { // a quarter of the longest, and so on
+	for _, want := range []string{`width="30"`, `width="60"`, `width="90"`} { // a quarter of the longest, and so on
 		if strings.Count(out.String(), want) != 4 {
 			t.Errorf("want a bar with %s in two panels of two workloads:\n%s", want, &out)
 		}

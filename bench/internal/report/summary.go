@@ -53,7 +53,7 @@ func (s *summary) serviceTable() table {
 		t.rows = append(t.rows, row)
 	}
 	for _, w := range databaseWorkloads {
-		addRow(w.label(), w.name, Mean, P99, CPUPerOp)
+		addRow(w.label, w.name, Mean, P99, CPUPerOp)
 	}
 	addRow("An update at 90 % hits and one read: mean", DatabasePrefix+"90x1", UpdateTime)
 	return t

@@ -11,10 +11,10 @@ import (
 // Chart dimensions, in SVG user units.
 const (
 	margin      = 24
-	cachesLeft  = margin + 146 // the labels of the caches follow those of the workloads
+	cachesLeft  = margin + 116 // the labels of the caches follow those of the workloads
 	panelsLeft  = cachesLeft + 62
-	panelWidth  = 196
-	valueWidth  = 68 // the room for a number after the longest bar
+	panelWidth  = 204
+	valueWidth  = 84 // the room for a number after the longest bar
 	width       = panelsLeft + 3*panelWidth + margin
 	groupsTop   = 116
 	barHeight   = 12
@@ -24,8 +24,8 @@ const (
 
 const (
 	chartTitle    = "Three instances of a service read a database through a cache"
-	chartSubtitle = "Shorter is better. Each group of bars has its own scale. otter is a local cache per instance, " +
-		"and rueidis one in front of Redis."
+	chartSubtitle = "Shorter is better; each group has its own scale. otter is a local cache, and rueidis one in " +
+		"front of Redis."
 )
 
 // style gives the chart its own background, so that it is legible with any page theme.
@@ -54,7 +54,7 @@ func (r *Report) panels() []panel {
 		return Count(v)
 	}
 	return []panel{
-		{"Latency", "mean of a request that reads", median(Mean), milliseconds},
+		{"Latency", "mean per request", median(Mean), milliseconds},
 		{"Stale reads", "per 1,000 reads", r.stalePerThousand, count},
 		{"Database queries", "per 1,000 reads", median(QueriesPerRead), count},
 	}
@@ -100,13 +100,15 @@ func classesOf(cache string) (bar, text string) {
 
 // drawLabels names the workload and the caches of a row.
 func drawLabels(w io.Writer, workload databaseWorkload, top int) {
-	label(w, margin, baseline(top, 0), "text strong", workload.hits)
-	label(w, margin, baseline(top, 1), "soft", workload.reads)
-	label(w, margin, baseline(top, 2), "soft", workload.query)
+	class := "text strong"
+	for i, line := range strings.Split(workload.label, ", ") {
+		label(w, margin, baseline(top, i), class, line)
+		class = "soft"
+	}
 	for i, cache := range databaseCaches {
-		_, class := classesOf(cache.name)
+		_, textClass := classesOf(cache.name)
 		name, _, _ := strings.Cut(cache.label, " ")
-		label(w, cachesLeft, baseline(top, i), class, name)
+		label(w, cachesLeft, baseline(top, i), textClass, name)
 	}
 }
 
