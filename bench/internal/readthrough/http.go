@@ -123,7 +123,8 @@ func (c *conn) roundTrip(method string, ids []int) ([]byte, error) {
 	for i, id := range ids {
 		texts[i] = strconv.Itoa(id)
 	}
-	if _, err := fmt.Fprintf(c, "%s /%s HTTP/1.1\r\nHost: bench\r\n\r\n", method, strings.Join(texts, ",")); err != nil {
+	_, err := fmt.Fprintf(c, "%s /%s HTTP/1.1\r\nHost: bench\r\n\r\n", method, strings.Join(texts, ","))
+	if err != nil {
 		return nil, err
 	}
 	response, err := http.ReadResponse(c.reader, nil)
