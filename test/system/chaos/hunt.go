@@ -45,8 +45,8 @@ func hunt(ctx context.Context, o options) error {
 			return err
 		}
 		search := o
-		if o.again && old >= 0 {
-			search.seed = e.Bugs[old].Seed
+		if o.again {
+			search.seed = b.Seed
 		}
 		h := huntOne(ctx, program, correct, b, search)
 		h.Commit = commit

@@ -8,10 +8,12 @@ package bugs
 import (
 	_ "embed"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -23,6 +25,8 @@ type Bug struct {
 	Place string
 	// Text completes the sentence "With this bug, …".
 	Text string
+	// Seed is the random seed that last found the bug, or 0 if there is none.
+	Seed uint64
 	// Workloads and Faults narrow the search, like the flags of the same names. They may be empty.
 	Workloads, Faults string
 
@@ -40,35 +44,65 @@ type patch struct {
 var list string
 
 // All lists the planted bugs.
-var All = parse(list)
+var All = mustParse(list)
 
-// parse parses the contents of bugs.txt. It panics if they are malformed.
-func parse(list string) (all []Bug) {
-	var p *patch
-	for line := range strings.Lines(list) {
-		switch word, rest, _ := strings.Cut(strings.TrimRight(line, "\r\n"), " "); word {
-		case "", "#":
-		case "bug":
+func mustParse(list string) []Bug {
+	all, err := parse(list)
+	if err != nil {
+		panic(err)
+	}
+	return all
+}
+
+// parse parses the contents of bugs.txt.
+func parse(list string) (all []Bug, err error) {
+	for i, line := range strings.Split(list, "\n") {
+		word, rest, _ := strings.Cut(strings.TrimSuffix(line, "\r"), " ")
+		switch {
+		case word == "" || word == "#":
+		case word == "bug":
 			head, text, _ := strings.Cut(rest, ": ")
 			name, place, _ := strings.Cut(head, " ")
 			all = append(all, Bug{Name: name, Place: place, Text: text})
-			p = nil
-		case "with":
-			b := &all[len(all)-1]
-			b.Workloads, b.Faults, _ = strings.Cut(rest, ": ")
-		case "in":
-			p = &patch{dir: rest}
-			b := &all[len(all)-1]
-			b.patches = append(b.patches, p)
-		case "-":
-			p.original = append(p.original, rest)
-		case "+":
-			p.replacement = append(p.replacement, rest)
+		case len(all) == 0:
+			err = errors.New("no bug has started")
 		default:
-			panic("malformed line in bugs.txt: " + line)
+			err = all[len(all)-1].parseLine(word, rest)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("bugs.txt:%d: %w", i+1, err)
 		}
 	}
-	return all
+	return all, nil
+}
+
+// parseLine adds a line to the bug. word is its first word.
+func (b *Bug) parseLine(word, rest string) error {
+	switch word {
+	case "seed":
+		seed, err := strconv.ParseUint(rest, 10, 64)
+		if err != nil || seed == 0 {
+			return fmt.Errorf("seed %q is not a positive number", rest)
+		}
+		b.Seed = seed
+	case "with":
+		b.Workloads, b.Faults, _ = strings.Cut(rest, ": ")
+	case "in":
+		b.patches = append(b.patches, &patch{dir: rest})
+	case "-", "+":
+		if len(b.patches) == 0 {
+			return errors.New("no patch has started")
+		}
+		p := b.patches[len(b.patches)-1]
+		if word == "-" {
+			p.original = append(p.original, rest)
+		} else {
+			p.replacement = append(p.replacement, rest)
+		}
+	default:
+		return fmt.Errorf("unknown keyword %q", word)
+	}
+	return nil
 }
 
 // Overlay writes patched copies of the files below root to dir, and returns the file to pass to go build

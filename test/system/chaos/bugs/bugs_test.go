@@ -11,11 +11,61 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 )
 
 const root = "../../../.."
+
+func TestParse(t *testing.T) {
+	got, err := parse(`# a comment
+
+bug first histories: a write is lost: silently
+seed 21139
+with loads,tags: sent twice
+in fsm
+- a
+- b
++ 	c
+in forward
+- d
+
+bug second simulated: it has no seed yet
+with registers
+`)
+	want := []Bug{
+		{
+			Name: "first", Place: "histories", Text: "a write is lost: silently",
+			Seed: 21139, Workloads: "loads,tags", Faults: "sent twice",
+			patches: []*patch{
+				{dir: "fsm", original: []string{"a", "b"}, replacement: []string{"\tc"}},
+				{dir: "forward", original: []string{"d"}},
+			},
+		},
+		{Name: "second", Place: "simulated", Text: "it has no seed yet", Workloads: "registers"},
+	}
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("parse returned %+v, %v; want %+v", got, err, want)
+	}
+}
+
+func TestParseRejectsMalformedLines(t *testing.T) {
+	const bug = "bug name simulated: text\n"
+	for _, test := range []struct{ list, want string }{
+		{"seed 1", "bugs.txt:1: no bug has started"},
+		{bug + "seed", `bugs.txt:2: seed "" is not a positive number`},
+		{bug + "seed 0", `bugs.txt:2: seed "0" is not a positive number`},
+		{bug + "seed 50,000", `bugs.txt:2: seed "50,000" is not a positive number`},
+		{bug + "seeds 1", `bugs.txt:2: unknown keyword "seeds"`},
+		{bug + "in fsm\n" + bug + "- a", "bugs.txt:4: no patch has started"},
+	} {
+		_, err := parse(test.list)
+		if err == nil || err.Error() != test.want {
+			t.Errorf("parse(%q) returned %v, want %s", test.list, err, test.want)
+		}
+	}
+}
 
 // TestPatchesApply checks that the code that each patch replaces occurs exactly once, and that the patched
 // package type-checks. That takes milliseconds, whereas a build takes seconds.
