@@ -5,7 +5,7 @@
 //
 // Implement [Workload] in a new file, and add the type to [All]. Its clients make calls with [Client.Do],
 // which records them. Its checker receives these calls in start order, and must accept everything that
-// docs/guarantees.md allows, however slow the machine is, and no more. List its excuses in docs/design/evidence.md.
+// docs/guarantees.md allows, however slow the machine is, and no more. List its excuses in ../README.md.
 // Then plant a bug that only this checker can find; see the documentation of the chaos command.
 package workload
 
