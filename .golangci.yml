@@ -28,9 +28,9 @@ linters:
       - linters: [errcheck]
         path: _test\.go$
         source: ^\s*(go|defer) |\.(Close|Set\w*Deadline)\(
-      # These files hold Markdown and CSS in raw strings, where a line break would change the output.
+      # This file holds CSS in a raw string, where a line break would change the output.
       - linters: [lll]
-        path: ^(test/system/chaos/evidence|bench/internal/report/svg)\.go$
+        path: ^bench/internal/report/svg\.go$
 
   settings:
     errcheck:

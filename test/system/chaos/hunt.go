@@ -5,24 +5,31 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo/test/system/chaos/bugs"
 )
 
-// maxHunt is how long the harness may search for one planted bug.
-const maxHunt = 10 * time.Minute
+// bugResult is the result of the search for a planted bug.
+type bugResult struct {
+	took      time.Duration
+	runs      int64
+	violation string // empty if the bug was not found
+	seed      uint64 // the seed of the run that found the bug
+}
 
-// hunt searches for each planted bug, and records the time to the first violation. It resumes an
-// interrupted hunt at the same commit.
-func hunt(ctx context.Context, o options) error {
-	commit, err := productCommit(ctx)
-	if err != nil && o.record {
-		return err
+func (r bugResult) String() string {
+	outcome := "not found"
+	if r.violation != "" {
+		outcome = fmt.Sprintf("seed %d: %s", r.seed, r.violation)
 	}
-	e, err := readEvidence()
+	return fmt.Sprintf("%6.1f s %4d runs  %s", r.took.Seconds(), r.runs, outcome)
+}
+
+// hunt searches for the planted bugs that o selects, and prints each result. It returns an error if it misses any.
+func hunt(ctx context.Context, o options) error {
+	selected, err := selectBugs(o.bug)
 	if err != nil {
 		return err
 	}
@@ -30,61 +37,62 @@ func hunt(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	for i, b := range bugs.All {
-		old := slices.IndexFunc(e.Bugs, func(h bugResult) bool { return h.Bug == b.Name })
-		recorded := o.record && old >= 0 && e.Bugs[old].Commit == commit
-		skip := recorded && (e.Bugs[old].Found != "" || e.Bugs[old].Seconds >= maxHunt.Seconds())
-		if o.bug != "" {
-			skip = !slices.Contains(strings.Split(o.bug, ","), b.Name)
-		}
-		if skip {
-			continue
-		}
+	var missed []string
+	for i, b := range selected {
 		program, err := build(ctx, o, b.Name)
 		if err != nil {
 			return err
 		}
-		search := o
-		if o.again {
-			search.seed = b.Seed
-		}
-		h := huntOne(ctx, program, correct, b, search)
-		h.Commit = commit
+		r := huntOne(ctx, program, correct, o.forBug(b))
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		fmt.Printf("%2d of %d  %-28s %6.1f s %4d runs  %s\n", i+1, len(bugs.All), b.Name, h.Seconds, h.Runs, h.Found)
+		fmt.Printf("%3d of %d  %-30s %v\n", i+1, len(selected), b.Name, r)
 		_ = os.Remove(program)
-		if !o.record {
-			continue
+		if r.violation == "" {
+			missed = append(missed, b.Name)
 		}
-		e, err = readEvidence()
-		if err != nil { // another search may have written to the file
-			return err
-		}
-		e.Bugs = append(slices.DeleteFunc(e.Bugs, func(h bugResult) bool { return h.Bug == b.Name }), h)
-		if err := e.write(); err != nil {
-			return err
-		}
+	}
+	if len(missed) > 0 {
+		return fmt.Errorf("%d of %d bugs were not found: %s", len(missed), len(selected), strings.Join(missed, ","))
 	}
 	return nil
 }
 
-// huntOne searches for a run that fails with the bug and passes without it. program is the harness built with
-// the bug, and correct is the harness built without it.
-func huntOne(ctx context.Context, program, correct string, b bugs.Bug, o options) bugResult {
+// selectBugs returns the planted bugs in a comma-separated list of names, or all if the list is empty.
+func selectBugs(names string) (selected []bugs.Bug, err error) {
+	if names == "" {
+		return bugs.All, nil
+	}
+	for name := range strings.SplitSeq(names, ",") {
+		b, err := bugs.Find(name)
+		if err != nil {
+			return nil, err
+		}
+		selected = append(selected, b)
+	}
+	return selected, nil
+}
+
+// forBug returns the options of the search for a planted bug. It starts at the bug's seed, unless -seed is set.
+func (o options) forBug(b bugs.Bug) options {
 	o.place = b.Place
 	o.bug = b.Name
 	o.workloads = cmp.Or(b.Workloads, o.workloads)
 	o.faults = cmp.Or(b.Faults, o.faults)
-	o.seed = max(o.seed, 1)
-	limit, cancel := context.WithTimeout(ctx, min(maxHunt, o.duration))
+	o.seed = cmp.Or(o.seed, b.Seed, 1)
+	return o
+}
+
+// huntOne searches for a run that fails with the bug and passes without it. program is the harness built with
+// the bug, and correct is the harness built without it.
+func huntOne(ctx context.Context, program, correct string, o options) (h bugResult) {
+	limit, cancel := context.WithTimeout(ctx, o.duration)
 	defer cancel()
-	h := bugResult{Bug: b.Name, Place: b.Place, From: o.seed}
 	for start := time.Now(); limit.Err() == nil; {
 		t := search(limit, program, o, 1, func(*totals) {})
-		h.Seconds = time.Since(start).Seconds()
-		h.Runs += t.Runs
+		h.took = time.Since(start)
+		h.runs += t.Runs
 		if len(t.Violations) == 0 {
 			break
 		}
@@ -92,8 +100,8 @@ func huntOne(ctx context.Context, program, correct string, b bugs.Bug, o options
 		falseAlarm := false
 		runWorker(ctx, correct, singleRun(o, v.Seed), v.Seed, 1, func(r report) { falseAlarm = r.Violation != nil })
 		if !falseAlarm {
-			h.Found = v.Violation.Text
-			h.Seed = v.Seed
+			h.violation = v.Violation.Text
+			h.seed = v.Seed
 			break
 		}
 		fmt.Printf("seed %d also fails without the bug: %s\n", v.Seed, v.Violation.Text)

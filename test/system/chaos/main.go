@@ -5,7 +5,7 @@
 //	go -C test/system/chaos run .                        search for a minute, in simulated clusters
 //	go -C test/system/chaos run . -place real -for 1h    search in clusters of processes
 //	go -C test/system/chaos run . -place histories       search in services whose members join, leave and move
-//	go -C test/system/chaos run . -mutants -record       search for each planted bug
+//	go -C test/system/chaos run . -mutants               search for each planted bug
 //
 // The following command kills about 1,000 nodes that hold partitions, and checks each time that no key is
 // unavailable for more than three seconds. Its last line of output counts the kills as faults. With -faults
@@ -36,16 +36,12 @@
 //     package faults.
 //   - A planted bug: add a patch to bugs/bugs.txt. Each checker needs at least one bug that it finds.
 //
-// With -record, the results are written to EVIDENCE.json, from which SEARCHES.md, bugs/README.md and
-// docs/design/evidence.md are generated. Results for the same commit accumulate, and
-// an interrupted search for planted bugs resumes where it stopped.
+// README.md lists what the workloads check, and every excuse.
 package main
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -71,8 +67,6 @@ type options struct {
 	faults     string
 	bug        string // name of the bug to plant; with mutants, a comma-separated list
 	mutants    bool   // search for each planted bug
-	again      bool   // with mutants, start at the seed that last found the bug
-	record     bool   // add the results to evidenceFile
 	worker     bool   // this process executes runs for a parent process
 	nodeConfig string // if not empty, this process is a node with this configuration
 	disks      bool   // each node of a real cluster gets its own disk
@@ -127,18 +121,15 @@ func main() {
 // parse parses the command-line arguments.
 func parse(args []string) (o options, err error) {
 	f := flag.NewFlagSet("chaos", flag.ContinueOnError)
-	f.Uint64Var(&o.seed, "seed", 0, "the `seed` of the first run; defaults to 1, or with -record to the seed after "+
-		"the last in "+evidenceFile)
+	f.Uint64Var(&o.seed, "seed", 0, "the `seed` of the first run; defaults to 1, or with -mutants to each bug's seed")
 	f.IntVar(&o.count, "count", 0, "the number of runs; 0 runs until -for has elapsed")
 	f.IntVar(&o.clusters, "clusters", 0, "the number of concurrent clusters; 0 chooses it from the number of CPUs")
-	f.DurationVar(&o.duration, "for", time.Minute, "how long to search")
+	f.DurationVar(&o.duration, "for", time.Minute, "how long to search; with -mutants, for each bug")
 	f.StringVar(&o.place, "place", simulation, "what to run: simulated, real or histories")
 	f.StringVar(&o.workloads, "workloads", allWorkloads, "the comma-separated workloads to choose from")
 	f.StringVar(&o.faults, "faults", "", "use only the faults whose names contain this `text`; not for histories")
 	f.StringVar(&o.bug, "bug", "", "the `name` of a planted bug; with -mutants, a comma-separated list")
 	f.BoolVar(&o.mutants, "mutants", false, "search for each planted bug")
-	f.BoolVar(&o.again, "again", false, "with -mutants: start at the seed that last found the bug")
-	f.BoolVar(&o.record, "record", false, "add the results to "+evidenceFile)
 	f.BoolVar(&o.worker, "worker", false, "internal: execute runs in this process")
 	f.BoolVar(&o.disks, "disks", false, "internal: give each node of a real cluster its own disk")
 	f.Func("events", "the comma-separated numbers of the history's events to run; defaults to all",
@@ -150,13 +141,8 @@ func parse(args []string) (o options, err error) {
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
-	switch {
-	case o.place != simulation && o.place != realProcesses && o.place != history:
+	if o.place != simulation && o.place != realProcesses && o.place != history {
 		return o, fmt.Errorf("-place %s: must be %s, %s or %s", o.place, simulation, realProcesses, history)
-	case o.faults != "" && o.record:
-		return o, errors.New("-record does not work with -faults: the evidence counts runs with all kinds of faults")
-	case o.bug != "" && o.record && !o.mutants:
-		return o, errors.New("-record with -bug needs -mutants: a planted bug's violations are no evidence")
 	}
 	for _, name := range strings.Split(o.workloads, ",") {
 		if workload.All[name] == nil {
@@ -197,19 +183,6 @@ func run(ctx context.Context, args []string) error {
 
 // searchAndReport searches for violations. If it finds any, it prints them and returns an error.
 func searchAndReport(ctx context.Context, o options) error {
-	var commit string
-	var err error
-	if o.record {
-		var next uint64
-		commit, err = productCommit(ctx)
-		if err == nil {
-			next, err = nextUnusedSeed(o.place)
-		}
-		if err != nil {
-			return err
-		}
-		o.seed = cmp.Or(o.seed, next)
-	}
 	o.seed = max(o.seed, 1)
 	program, err := build(ctx, o, o.bug)
 	if err != nil {
@@ -249,11 +222,6 @@ func searchAndReport(ctx context.Context, o options) error {
 	}
 	if t.Runs == 0 {
 		return fmt.Errorf("no run finished within %v; increase -for", o.duration)
-	}
-	if o.record {
-		if err := record(o, t, time.Since(start), commit); err != nil {
-			return err
-		}
 	}
 	for _, v := range t.Violations {
 		if o.place == history && len(o.events) == 0 {

@@ -105,14 +105,23 @@ func (b *Bug) parseLine(word, rest string) error {
 	return nil
 }
 
+// Find returns the planted bug with the given name.
+func Find(name string) (Bug, error) {
+	i := slices.IndexFunc(All, func(b Bug) bool { return b.Name == name })
+	if i < 0 {
+		return Bug{}, fmt.Errorf("bug %q is not in bugs.txt", name)
+	}
+	return All[i], nil
+}
+
 // Overlay writes patched copies of the files below root to dir, and returns the file to pass to go build
 // -overlay.
 func Overlay(name, root, dir string) (file string, err error) {
-	i := slices.IndexFunc(All, func(b Bug) bool { return b.Name == name })
-	if i < 0 {
-		return "", fmt.Errorf("bug %q is not in bugs.txt", name)
+	b, err := Find(name)
+	if err != nil {
+		return "", err
 	}
-	sources, err := All[i].plant(root)
+	sources, err := b.plant(root)
 	if err != nil {
 		return "", err
 	}
