@@ -67,6 +67,7 @@ func (p *planner) refuseNewPods(s *service) bool {
 			}
 		}
 		for _, n := range replaced {
+			pods[0].awaitProbes(maxLag) // otherwise an operator deletes the old pod
 			n.deletePod(true)
 		}
 	})
