@@ -15,7 +15,7 @@ import (
 
 // Group coalesces the loads of all maps on this node. It implements [kv.Observer].
 type Group struct {
-	store   *kv.Store
+	kvStore *kv.Store
 	node    *node.Node
 	local   *local.Cache
 	started node.Moment
@@ -29,16 +29,16 @@ type Group struct {
 	sequence         atomic.Uint64 // a logical clock that orders requests, loads and invalidations of tags
 	lastRevalidation atomic.Int64  // the uptime in seconds; the cluster time may be unknown
 
-	mu          sync.Mutex              // guards the fields below, and parts of other types
-	keys        map[local.Key]*keyState // the keys that have flights, waiters or pauses
-	stores      map[local.Key]*batch    // the keys whose values are being stored
-	numDetached int                     // the loads that continue without the caller that started them
+	mu            sync.Mutex              // guards the fields below, and parts of other types
+	keys          map[local.Key]*keyState // the keys that have flights, waiters or pauses
+	pendingStores map[local.Key]*batch    // the keys whose values are being stored
+	numDetached   int                     // the loads that continue without the caller that started them
 }
 
 // NewGroup returns the group of a store that has been started with the node n.
 func NewGroup(s *kv.Store, n *node.Node) *Group {
-	g := &Group{store: s, node: n, local: local.New(s, n, n.MetadataState().Local), started: n.Now(),
-		keys: make(map[local.Key]*keyState), stores: make(map[local.Key]*batch)}
+	g := &Group{kvStore: s, node: n, local: local.New(s, n, n.MetadataState().Local), started: n.Now(),
+		keys: make(map[local.Key]*keyState), pendingStores: make(map[local.Key]*batch)}
 	s.Observer = g
 	return g
 }

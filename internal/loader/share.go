@@ -74,9 +74,9 @@ func (fl *flight) countRetry(now time.Time) {
 		return
 	}
 	g := fl.fetch.group
-	delay := now.Sub(fl.fetch.start)
+	delay := now.Sub(fl.fetch.loadStart)
 	fl.nextRetry = now.Add(delay)
-	panics.AfterFunc(g.store.Fail, delay, func() {
+	panics.AfterFunc(g.kvStore.Fail, delay, func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		if !fl.hasEnded {
@@ -132,7 +132,7 @@ func (g *Group) startFetch(r *request, waiters []*waiter) {
 	}
 	r.isLoading = true
 	r.fetches = append(r.fetches, f)
-	isStarted := g.store.Go(f.run)
+	isStarted := g.kvStore.Go(f.run)
 	if !isStarted {
 		r.aborted = errs.ErrClosed
 		for _, fl := range f.flights {
