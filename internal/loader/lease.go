@@ -62,7 +62,7 @@ func (f *fetch) acquire(b *batch) {
 	if mayWait && f.needsLeases(b) {
 		f.requestLeases(b, deadline)
 	}
-	if mayWait && f.owner != nil {
+	if mayWait && !f.isRefresh() {
 		f.owner.stopWaitingAfter(deadline)
 	}
 }
@@ -70,7 +70,7 @@ func (f *fetch) acquire(b *batch) {
 // needsLeases reports whether leases are worth a round trip. They always are for a key that has an entry, because that
 // has either just been stored, or falls due on all nodes at once.
 func (f *fetch) needsLeases(b *batch) bool {
-	if f.owner == nil || !f.IsLocal() || !f.loadTimes.areQuick() {
+	if f.isRefresh() || !f.IsLocal() || !f.loadTimes.areQuick() {
 		return true
 	}
 	return slices.ContainsFunc(b.flights, func(fl *flight) bool {
@@ -116,7 +116,7 @@ func (f *fetch) requestLeases(b *batch, deadline time.Time) {
 	}
 	b.flights = own
 	f.group.end(found, true)
-	if f.owner == nil { // a refresh has no caller to wait for a value
+	if f.isRefresh() { // a refresh has no caller to wait for a value
 		f.group.end(busy, false)
 	} else if len(busy) > 0 {
 		f.waits.Go(func() { f.awaitOthers(b, busy) })

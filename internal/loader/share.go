@@ -101,7 +101,7 @@ func (w *waiter) hasUseFor(fl *flight) bool {
 	switch {
 	case f.signature != r.signature, f.isAbandoned, fl.isSlow:
 		return false
-	case f.owner == nil && fl.stamp == nil: // a refresh waits longer for its lease than a caller may
+	case f.isRefresh() && fl.stamp == nil: // a refresh waits longer for its lease than a caller may
 		return false
 	case w.isAlone:
 		return f.owner == r
@@ -190,7 +190,7 @@ func (w *waiter) accepts(fl *flight) bool {
 // acceptsErrorsOf reports whether r may return an error of f. Any key can fail a batch, and GetOrLoad must return the
 // error of a function like its own.
 func (r *request) acceptsErrorsOf(f *fetch) bool {
-	return f.owner == r || (f.owner != nil && !r.source.isMany() && !f.source.isMany())
+	return f.owner == r || (!f.isRefresh() && !r.source.isMany() && !f.source.isMany())
 }
 
 // lacksValue reports whether fl has ended with an error or without a value, and a lookup can check that result like a
