@@ -174,3 +174,44 @@ func TestLateCallerDoesNotWaitForTheLeaseOfAMorePatientOne(t *testing.T) {
 		patient.want(100)
 	})
 }
+
+func TestSecondAndNestedLoadsEndWithTheirCallers(t *testing.T) {
+	run(t, 1, func(f *fixture) {
+		outer := f.replicated(0, "outer")
+		inner := f.replicated(0, "inner")
+		f.start(outer, 1, returning(100, time.Second))
+		second := newDatabase(time.Hour)
+		f.startWithin(slow, outer, 1, second.load).wantErr(imdgo.ErrTimeout)
+		time.Sleep(ms)
+		f.equal("canceled second queries", second.canceled.Load(), 1)
+
+		nested := newDatabase(time.Hour)
+		f.start(outer, 2, func(ctx context.Context, key int) (int, error) {
+			ctx, cancel := context.WithTimeout(ctx, slow)
+			defer cancel()
+			return inner.GetOrLoad(ctx, key, nested.load)
+		}).wantErr(imdgo.ErrTimeout)
+		time.Sleep(ms)
+		f.equal("canceled nested queries", nested.canceled.Load(), 1)
+	})
+}
+
+// The callers become late while the retry of the first of them asks for its lease.
+func TestLateCallersShareOneRetry(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.partitioned(1, "m")
+		for key := range 8 { // the node does not lead the partitions of all these
+			f.start(m, key, returning(1, 2*time.Second))
+			time.Sleep(slow)
+			db := newDatabase(slow)
+			var calls []*call
+			for range 10 {
+				calls = append(calls, f.startWithin(time.Second, m, key, db.load))
+			}
+			for _, c := range calls {
+				c.want(100)
+			}
+			f.wantQueries(db, 1)
+		}
+	})
+}

@@ -248,3 +248,21 @@ func TestBatchesDoNotStarveGetOrLoad(t *testing.T) {
 		}
 	})
 }
+
+// No caller can use another's value, so each runs its own function. All of those return at the same time.
+func TestCallersOfAnUndecodableValueLoadOnceEach(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.open(imdgo.Codec(
+			func(*int) ([]byte, error) { return []byte{1}, nil },
+			func([]byte, *int) error { return errors.New("undecodable") }))[1]
+		db := newDatabase(slow)
+		var calls []*call
+		for range 20 {
+			calls = append(calls, f.start(m, 1, db.load))
+		}
+		for _, c := range calls {
+			c.want(100)
+		}
+		f.wantQueries(db, len(calls))
+	})
+}

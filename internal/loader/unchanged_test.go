@@ -152,3 +152,34 @@ func TestValueFromAnOutageIsNotUsedAfterIt(t *testing.T) {
 		}
 	})
 }
+
+// The crashed node may have lost an invalidation of the key. A partition cannot tell, so the loading node must.
+func TestLoadThatSpansACrashIsNotStoredInAPartition(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.partitioned(1, "m")
+		running := f.startWithin(time.Minute, m, 1, returning(100, 20*time.Second))
+		f.crash(0)
+		running.want(100)
+		f.wantStored(m, 1, 0)
+	})
+}
+
+// The node's removal of the key waits for the response to an earlier one, so the store could overtake it.
+func TestStoreDoesNotOvertakeAPendingInvalidation(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps := f.warm(0)
+		f.cluster.Delay(f.nodes[0].Name, f.nodes[1].Name, 2*storeInterval)
+		time.Sleep(time.Until(time.Now().Truncate(storeInterval).Add(storeInterval + ms)))
+		f.start(maps[1], 1, returning(100, 0)).want(100)
+		for _, key := range []int{2, 1} {
+			f.calls.Go(func() { f.wantErr(maps[1].Invalidate(bg, key), nil) })
+			time.Sleep(ms)
+		}
+		for range 100 {
+			if _, found := maps[0].Get(1); found {
+				f.Fatal("the leader has stored a value after its invalidation was called")
+			}
+			time.Sleep(10 * ms)
+		}
+	})
+}
