@@ -55,24 +55,46 @@ type keyState struct {
 
 // A flight is one attempt to get the value of a key.
 type flight struct {
-	kv.Hit   // the key, its shard, and any entry to replace
-	fetch    *fetch
+	kv.Hit // the key, its shard, and any entry to replace
+	fetch  *fetch
+
+	// isReload is true if the flight replaces an entry that is in doubt. startFetch copies it from the waiter, and it
+	// never changes. If the source no longer has the key, such a flight removes the entry.
 	isReload bool
-	isFutile atomic.Bool // its value will not be cached, so a later caller need not wait for it
+	// isFutile is true if the key or the period has changed since the load started, so its value will not be cached.
+	// forget and markFutile set it, and nothing clears it. A caller that arrived after that start then loads at once,
+	// instead of waiting for nothing. It only saves time: the checks in unchanged.go reject the value in any case.
+	isFutile atomic.Bool
 
 	// Only the fetch uses these fields.
-	tracking  fsm.Tracking
-	result    result
-	kept      *local.Value
-	isRemoval bool // its write removes the entry
 
-	// Guarded by Group.mu.
-	stamp       *local.Stamp // nil until its load starts, and then constant
-	isForgotten bool         // this node has written or invalidated the key since the flight was created
-	isSlow      bool         // it has waited for another node for longer than this node's patience
-	retries     int          // the loads of its key that have started while it was loading
-	nextRetry   time.Time    // until then, even late callers wait for it; see countRetry
-	hasEnded    bool
+	tracking fsm.Tracking // makes the shard's history record the changes of the key
+	result   result
+	kept     *local.Value // what keep has put into the local cache, if anything
+	// isRemoval is true if the result cannot be cached, and shows that the key's entry is obsolete; see obsoletesEntry.
+	// prepareStore sets it, and nothing clears it. The flight's write then removes the entry, instead of storing a
+	// value.
+	isRemoval bool
+
+	// Group.mu guards the remaining fields.
+
+	// stamp tells when the load started, and at which version. It is nil while the flight asks for the lease or waits
+	// for another node. startLoad sets it, and it never changes.
+	stamp     *local.Stamp
+	retries   int       // the loads of its key that have started while it was loading
+	nextRetry time.Time // until then, even late callers wait for it; see countRetry
+	// isForgotten is true if this node has written or invalidated the key since the flight was created. forget sets it,
+	// and nothing clears it. The result is then neither kept nor offered to later callers. The history could not rule
+	// that out, because the change may not be applied for a long time.
+	isForgotten bool
+	// isSlow is true if the flight has waited for another node's load for longer than this node's patience. markSlow
+	// sets it, and nothing clears it. Callers then stop relying on the flight, because that node's source may be slow.
+	// It still wakes them if the other node's value comes first.
+	isSlow bool
+	// hasEnded is true once the flight has left keyState.flights: when its results are delivered, when its awaited
+	// store has ended or is late, or when it leaves the key to another node. endLocked sets it, and nothing clears it.
+	// Several of those can happen, and only the first counts. An answered caller waits for it; see awaitFlights.
+	hasEnded bool
 }
 
 func (fl *flight) hit() *kv.Hit { return &fl.Hit }
