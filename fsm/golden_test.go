@@ -165,7 +165,9 @@ func rareOperations() [][]op {
 	}
 	pages := mapNamed("tagged")
 	a, b := process("a", 1), process("b", 2)
-	return [][]op{essential, sums, {command.AppendChecksum(nil, timeout)},
+	lateLoad := command.AppendSetManyIfUnchanged(nil, timeout, mapNamed("late"), 0, 1<<40, 0, 1, explicitTTL(hour), 1)
+	lateLoad = command.AppendPair(lateLoad, "k", []byte("loaded"), 0, nil)
+	return [][]op{essential, sums, {command.AppendChecksum(nil, timeout), lateLoad},
 		{registerLimit(a, 100), registerLimit(b, 200)}, {retireAll(b)},
 		{registerLimit(process("a", 3), 0)}, {setLimit(1, 2, 3), setLimit(1, 1, 4)},
 		{setTagged(pages, "a", noTTL, "x"), setTagged(pages, "b", noTTL, "y", "z"), deleteTagged("x", "w")},

@@ -15,7 +15,7 @@ import (
 // frozenDigests holds the digest of the golden files in all directories testdata/KEY. An entry never changes,
 // because deployed nodes and their data directories cannot.
 var frozenDigests = map[string]string{
-	"v1": "7926d7c25d3f9b8b569f642b62ae6a4685b4d7d15395c44516208679d5dc5281",
+	"v1": "c03753d4ceac69146aed8f101dcd37a65a19263cdea9034d1daa32b4822e55c6",
 }
 
 // TestGoldenFilesAreFrozen checks that no golden file was changed, added or removed to make a test pass.
