@@ -176,10 +176,9 @@ func (m *module) addFile(name, code string) {
 	m.write(name, head+code)
 }
 
-// addReadmeTest adds a test that runs the README's code as a local cache, without the line that lists the members.
+// addReadmeTest adds a test that runs the README's code as on a laptop, where its variables are not set.
 func (m *module) addReadmeTest() {
 	code := block.FindStringSubmatch(read(m.T, root+"/README.md"))[1]
-	code = regexp.MustCompile(`.*WithMembers.*\n`).ReplaceAllString(code, "")
 	m.addFile("readme/code_test.go", "func TestCode(t *testing.T) {\nctx := t.Context()\n"+code+
 		"check(t, prices, price, err)\n}")
 	m.write("readme/check_test.go", read(m.T, "testdata/readme_test.go"))
