@@ -58,12 +58,13 @@ type flight struct {
 	kv.Hit // the key, its shard, and any entry to replace
 	fetch  *fetch
 
-	// isReload is true if the flight replaces an entry that is in doubt. startFetch copies it from the waiter, and it
-	// never changes. If the source no longer has the key, such a flight removes the entry.
+	// isReload is true if the flight replaces an entry that is in doubt or superseded. startFetch copies it from the
+	// waiter, and it never changes. If the source no longer has the key, such a flight removes the entry.
 	isReload bool
-	// isFutile is true if the key or the period has changed since the load started, so its value will not be cached.
-	// forget and markFutile set it, and nothing clears it. A caller that arrived after that start then loads at once,
-	// instead of waiting for nothing. It only saves time: the checks in unchanged.go reject the value in any case.
+	// isFutile is true if the key or the period has changed during the flight, so its value is unlikely to be cached.
+	// forget and markFutile set it, and nothing clears it. A caller that arrived after the load started then does not
+	// begin to wait for it; one that is already waiting is not woken. The flag only saves time: isForgotten and the
+	// checks in unchanged.go ensure correctness.
 	isFutile atomic.Bool
 
 	// Only the fetch uses these fields.
@@ -71,9 +72,9 @@ type flight struct {
 	tracking fsm.Tracking // makes the shard's history record the changes of the key
 	result   result
 	kept     *local.Value // what keep has put into the local cache, if anything
-	// isRemoval is true if the result cannot be cached, and shows that the key's entry is obsolete; see obsoletesEntry.
-	// prepareStore sets it, and nothing clears it. The flight's write then removes the entry, instead of storing a
-	// value.
+	// isRemoval is true if the result cannot be cached, and shows that any entry of the key is obsolete; see
+	// obsoletesEntry. prepareStore sets it, and nothing clears it. If the flight is written, that removes the entry,
+	// instead of storing a value.
 	isRemoval bool
 
 	// Group.mu guards the remaining fields.
@@ -81,19 +82,20 @@ type flight struct {
 	// stamp tells when the load started, and at which version. It is nil while the flight asks for the lease or waits
 	// for another node. startLoad sets it, and it never changes.
 	stamp     *local.Stamp
-	retries   int       // the loads of its key that have started while it was loading
+	retries   int       // the loads of its key that have started beside it since one last returned
 	nextRetry time.Time // until then, even late callers wait for it; see countRetry
-	// isForgotten is true if this node has written or invalidated the key since the flight was created. forget sets it,
-	// and nothing clears it. The result is then neither kept nor offered to later callers. The history could not rule
-	// that out, because the change may not be applied for a long time.
+	// isForgotten is true if this node has begun to write or invalidate the key since the flight was created; tags do
+	// not count. forget sets it, and nothing clears it. The result is then neither kept nor offered to later callers.
+	// The shard's history shows such a change only once it is applied, which may take long.
 	isForgotten bool
 	// isSlow is true if the flight has waited for another node's load for longer than this node's patience. markSlow
 	// sets it, and nothing clears it. Callers then stop relying on the flight, because that node's source may be slow.
 	// It still wakes them if the other node's value comes first.
 	isSlow bool
-	// hasEnded is true once the flight has left keyState.flights: when its results are delivered, when its awaited
-	// store has ended or is late, or when it leaves the key to another node. endLocked sets it, and nothing clears it.
-	// Several of those can happen, and only the first counts. An answered caller waits for it; see awaitFlights.
+	// hasEnded is true once the flight has left keyState.flights. That happens when its results are delivered, when its
+	// awaited store has ended or has taken maxStoreWait, when another node has the value, or when the wait for another
+	// node's lease ends. endLocked sets it, and nothing clears it. Several of those can happen, and only the first
+	// counts. An answered caller waits for it; see awaitFlights.
 	hasEnded bool
 }
 

@@ -16,11 +16,16 @@ const maxUncachedDepth = 1000
 
 // A scope is one call of a load function, as the calls that are nested in it see it.
 type scope struct {
-	mapName       string
-	isPartitioned bool    // this map or an outer one is
-	depth         int     // the number of calls that have skipped the cache, up to this one
-	caller        *timing // nil unless the function runs for a request
-	hasReturned   atomic.Bool
+	mapName string
+	depth   int     // the number of calls that have skipped the cache, up to this one
+	caller  *timing // nil unless the function runs for a request
+
+	// isPartitioned is true if the function loads for a partitioned map, or for a call that has itself skipped the
+	// cache. It is set when the scope is created. The calls within it then skip the cache too; see skipsCacheIn.
+	isPartitioned bool
+	// hasReturned is true once the function has returned. callSource sets it. The function may have passed its context
+	// to a goroutine, whose later calls contribute nothing to the value, and so are not nested.
+	hasReturned atomic.Bool
 }
 
 // scopeKey is the key under which the context of a load function holds its scope.

@@ -187,8 +187,8 @@ func (w *waiter) accepts(fl *flight) bool {
 	return fl.result.found || r.source.isMany()
 }
 
-// acceptsErrorsOf reports whether r may return an error of f. Any key can fail a batch, and GetOrLoad must return the
-// error of a function like its own.
+// acceptsErrorsOf reports whether r may return an error of f. Any key can fail a GetOrLoadMany, and GetOrLoad must
+// return the error of a function like its own.
 func (r *request) acceptsErrorsOf(f *fetch) bool {
 	return f.owner == r || (!f.isRefresh() && !r.source.isMany() && !f.source.isMany())
 }

@@ -29,11 +29,14 @@ func (l *loader) responseTimeout() time.Duration {
 type timing struct {
 	expiry   time.Time // when it times out
 	deadline time.Time // when its result is needed, also by its outer caller
-	halfTime time.Time // when it stops relying on others
+	halfTime time.Time // when it becomes late; see request.isLate
 	loadTime time.Time // when its first load starts at the latest; zero once it has waited for a flight
 
-	outermost *timing     // of the call from outside any load function; may be this one
-	timedOut  atomic.Bool // the cluster has not responded in time; set only in the outermost
+	outermost *timing // of the call from outside any load function; may be this one
+	// timedOut is true once a wait for the cluster has timed out. stopWaiting sets it, only in the outermost timing,
+	// and nothing clears it. The call and its nested calls then wait no more, or their waits would add up to the
+	// deadline.
+	timedOut atomic.Bool
 }
 
 // start sets the times of a call that has the given context, or else timeout. outer is nil unless the call is nested.

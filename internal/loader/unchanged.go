@@ -90,8 +90,8 @@ func (fl *flight) isHidden() bool {
 	return fl.Shard.Hides(fl.Key) || fl.Shard.HidesTags(fl.loaded().Tags)
 }
 
-// markFutile marks the running loads whose values will fail their checks, so that r does not wait for them. It only
-// saves time.
+// markFutile marks the running loads whose values will fail their checks, so that r, which has just
+// arrived, does not wait for them. It only saves time.
 func (r *request) markFutile(loading []*flight) {
 	if len(loading) == 0 {
 		return
@@ -111,8 +111,8 @@ func (r *request) markFutile(loading []*flight) {
 	})
 }
 
-// Forget evicts the local value of a key. The results of its running loads are not kept, and no caller waits for them
-// unless it precedes them.
+// Forget evicts the local value of a key. The results of its running loads are not kept, and no later caller waits for
+// them.
 func (g *Group) Forget(name, key string) {
 	k := local.Key{Map: name, Key: key}
 	g.mu.Lock()
