@@ -24,8 +24,8 @@ const (
 
 const (
 	chartTitle    = "Three instances of a service read a database through a cache"
-	chartSubtitle = "Shorter is better; each group has its own scale. otter is a local cache, and rueidis one in " +
-		"front of Redis."
+	chartSubtitle = "Shorter is better. otter is a local cache; rueidis adds a local cache to Redis. Compare bars " +
+		"within a group."
 )
 
 // style gives the chart its own background, so that it is legible with any page theme.
@@ -40,6 +40,8 @@ type panel struct {
 	title, unit string
 	value       func(name, cache string) (float64, bool)
 	format      func(float64) string
+	// hasOneScale is set if all workloads share a scale. A bar that is alone in its group would always fill the panel.
+	hasOneScale bool
 }
 
 func (r *Report) panels() []panel {
@@ -54,9 +56,9 @@ func (r *Report) panels() []panel {
 		return Count(v)
 	}
 	return []panel{
-		{"Latency", "mean per request", median(Mean), milliseconds},
-		{"Stale reads", "per 1,000 reads", r.stalePerThousand, count},
-		{"Database queries", "per 1,000 reads", median(QueriesPerRead), count},
+		{"Latency", "mean of reading requests", median(Mean), milliseconds, false},
+		{"Stale reads", "per 1,000 reads", r.stalePerThousand, count, true},
+		{"Database queries", "per 1,000 reads", median(QueriesPerRead), count, false},
 	}
 }
 
@@ -112,13 +114,23 @@ func drawLabels(w io.Writer, workload databaseWorkload, top int) {
 	}
 }
 
-// drawBars draws a bar for each cache that was measured in the named case. The longest fills the panel.
-func (p panel) drawBars(w io.Writer, name string, x, top int) {
-	longest := 0.0
-	for _, cache := range databaseCaches {
-		v, _ := p.value(name, cache.name)
-		longest = max(longest, v)
+// scale returns the value whose bar would fill the panel in the named case.
+func (p panel) scale(name string) (longest float64) {
+	for _, workload := range databaseWorkloads {
+		if workload.name != name && !p.hasOneScale {
+			continue
+		}
+		for _, cache := range databaseCaches {
+			v, _ := p.value(workload.name, cache.name)
+			longest = max(longest, v)
+		}
 	}
+	return longest
+}
+
+// drawBars draws a bar for each cache that was measured in the named case.
+func (p panel) drawBars(w io.Writer, name string, x, top int) {
+	longest := p.scale(name)
 	for i, cache := range databaseCaches {
 		barClass, textClass := classesOf(cache.name)
 		v, ok := p.value(name, cache.name)
