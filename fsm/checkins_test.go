@@ -145,7 +145,8 @@ func TestOnlyANewValueLooksNew(t *testing.T) {
 
 func TestTTLOfALoadedValueCountsFromItsLoad(t *testing.T) {
 	const now, ttl = 20 * second, 10 * second
-	for at, want := range map[int64]int64{0: now + ttl, 15 * second: 25 * second, second: 11 * second, hour: now + ttl} {
+	expiries := map[int64]int64{0: now + ttl, 15 * second: 25 * second, second: 11 * second, hour: now + ttl}
+	for at, want := range expiries {
 		r := newReplica(t)
 		r.do(now, declareTTL(ttl), loadedAt("k", 0, at))
 		_, v := r.Table(sessions.Name).Lookup(sessions.Type, "k")
