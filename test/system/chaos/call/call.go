@@ -153,24 +153,25 @@ type Result struct {
 	Version    uint64
 	Stored     bool // a conditional write was applied
 	Values     map[string]int64
-	Loaded     bool      // the call ran its own load function
-	Queries    []Query   // queries on this node, for this map or its source, that no earlier result has reported
-	Lookups    []Lookup  // for a load of pages: the nested calls on this node that no earlier result has reported
-	Pending    int       // the node's pending invalidations after an invalidation or Pending
-	UpdateIDs  []int64   // for Update on Tallies: IDs of the latest updates that Value includes, newest first
-	Batches    []Batch   // for Watch
-	Resets     Resets    // for Watch
-	Members    []string  // for Members: the address of each member
-	Healthy    bool      // for Members: all members are healthy, and hold all replicas of every partition
-	Node       Node      // for Inspect
-	Member     Member    // for Probe and Commit
-	Clusters   [2]string // with the map prefix Lasting: the node's cluster before and after the call
-	Process    int       // number of the process that served the call; starts at 1, and grows with each restart
-	Release    Release   // the release that this process runs
-	Unreadable bool      // for a Read that found nothing: Cache.Readable failed before or after it
-	Stopped    bool      // the harness had begun to stop the process, or had filled its disk
-	Paused     bool      // the node's process was paused during the call or just before
-	Halted     bool      // a failpoint may have blocked the call in the middle of a read
+	Loaded     bool       // the call ran its own load function
+	Queries    []Query    // queries on this node, for this map or its source, that no earlier result has reported
+	QueryEnds  []QueryEnd // likewise, their ends
+	Lookups    []Lookup   // for a load of pages: the nested calls on this node that no earlier result has reported
+	Pending    int        // the node's pending invalidations after an invalidation or Pending
+	UpdateIDs  []int64    // for Update on Tallies: IDs of the latest updates that Value includes, newest first
+	Batches    []Batch    // for Watch
+	Resets     Resets     // for Watch
+	Members    []string   // for Members: the address of each member
+	Healthy    bool       // for Members: all members are healthy, and hold all replicas of every partition
+	Node       Node       // for Inspect
+	Member     Member     // for Probe and Commit
+	Clusters   [2]string  // with the map prefix Lasting: the node's cluster before and after the call
+	Process    int        // number of the process that served the call; starts at 1, and grows with each restart
+	Release    Release    // the release that this process runs
+	Unreadable bool       // for a Read that found nothing: Cache.Readable failed before or after it
+	Stopped    bool       // the harness had begun to stop the process, or had filled its disk
+	Paused     bool       // the node's process was paused during the call or just before
+	Halted     bool       // a failpoint may have blocked the call in the middle of a read
 }
 
 // Node is the status of a node.

@@ -29,6 +29,13 @@ type Query struct {
 	Timeout time.Duration // of the call whose function makes the query; 0 if that is nested
 }
 
+// QueryEnd reports when a [Query] has ended.
+type QueryEnd struct {
+	Query
+	Took     time.Duration
+	Canceled bool
+}
+
 // Lookup is the result of a call that a load function makes to build pages.
 type Lookup struct {
 	Map     string
@@ -39,8 +46,9 @@ type Lookup struct {
 // database is one node's connection to the fake database.
 type database struct {
 	mu         sync.Mutex
-	unreported map[string][]Query // queries that no Result has reported yet, by map name
-	lookups    []Lookup           // those that no Result has reported yet
+	unreported map[string][]Query    // queries that no Result has reported yet, by map name
+	ends       map[string][]QueryEnd // likewise, their ends
+	lookups    []Lookup              // those that no Result has reported yet
 }
 
 func (d *database) addQuery(q Query) {
@@ -52,12 +60,25 @@ func (d *database) addQuery(q Query) {
 	d.unreported[q.Map] = append(d.unreported[q.Map], q)
 }
 
-// takeQueries returns the queries of a map that have started since the previous call.
-func (d *database) takeQueries(name string) []Query {
+// endQuery records that q, whose context is ctx, has just ended.
+func (d *database) endQuery(ctx context.Context, q Query) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	defer delete(d.unreported, name)
-	return d.unreported[name]
+	if d.ends == nil {
+		d.ends = map[string][]QueryEnd{}
+	}
+	end := QueryEnd{Query: q, Took: time.Duration(DatabaseVersion() - q.Version), Canceled: ctx.Err() != nil}
+	d.ends[q.Map] = append(d.ends[q.Map], end)
+}
+
+// reportQueries adds the queries of a map to res that have started or ended since the previous call.
+func (d *database) reportQueries(name string, res *Result) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	res.Queries = append(res.Queries, d.unreported[name]...)
+	res.QueryEnds = append(res.QueryEnds, d.ends[name]...)
+	delete(d.unreported, name)
+	delete(d.ends, name)
 }
 
 func (d *database) addLookup(l Lookup) {
@@ -88,9 +109,9 @@ func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) err
 		res.setValues(values)
 	}
 	res.Loaded = loaded.Load()
-	res.Queries = c.database.takeQueries(req.Map)
+	c.database.reportQueries(req.Map, res)
 	if source, ok := SourceOf(req.Map); ok {
-		res.Queries = append(res.Queries, c.database.takeQueries(source)...)
+		c.database.reportQueries(source, res)
 		res.Lookups = c.database.takeLookups()
 	}
 	return err
@@ -136,6 +157,7 @@ func (c *Caller) build(ctx context.Context, req *Call, keys []string) (map[strin
 		q.Delay = req.Delay
 	}
 	c.database.addQuery(q)
+	defer c.database.endQuery(ctx, q)
 	if source, ok := SourceOf(req.Map); ok {
 		nested := &Call{Kind: req.Kind, Map: source, Keys: keys, Delay: req.Delay, RowVersion: req.RowVersion}
 		return c.buildPages(ctx, req.Map, nested)

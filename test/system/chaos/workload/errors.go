@@ -105,7 +105,7 @@ func mayBeUnavailable(run *Run, e *Event, calls []*Event) bool {
 	case !run.InProcess: // a busy machine can delay anything
 		return true
 	}
-	return e.Call.Timeout <= needed || mayShareSlowQuery(e, calls)
+	return e.Call.Timeout <= needed || mayShareSlowQuery(e, calls) || awaitedBackOff(run, e, calls)
 }
 
 // neededTime returns how long a call may take in a healthy cluster, including the pauses that it requests.

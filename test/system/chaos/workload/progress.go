@@ -74,7 +74,7 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 		case e.Result.Stopped && e.failedWith(imdgo.ErrClosed):
 		case isInvalidation(e) && (e.Result.Outcome != call.Done || took > maxInvalidateLatency):
 			return violation(fmt.Sprintf("%v did not succeed within %v", e.Call.Kind, maxInvalidateLatency), e)
-		case e.Result.Outcome != call.Done && mustSucceed(e, queries):
+		case e.Result.Outcome != call.Done && mustSucceed(e, queries) && !awaitedBackOff(run, e, calls):
 			return violation(fmt.Sprintf("%v returned no value, although its node's database is healthy",
 				e.Call.Kind), e)
 		case waitedInOutage(run, e) && !mayHang(e, queries, 0):
@@ -100,26 +100,34 @@ func waitedInOutage(run *Run, e *Event) bool {
 	})
 }
 
-// mayHang reports whether a load may wait for a query that hangs on its own node, and started at since or later. That
-// can be a query for one of its keys, or for the row of any page that is built in one batch with its own.
+// mayHang reports whether a load may wait for a query that hangs on its own node, and started at since or later.
 func mayHang(e *Event, queries map[mapKey][]query, since time.Duration) bool {
-	isRelevant := func(q query) bool { return q.process == e.process() && since <= q.from && q.from <= e.To }
-	hangs := func(q query) bool { return isRelevant(q) && q.to-q.from > maxQueryTime && e.From <= q.to }
+	hangs := func(q query) bool { return q.startedFor(e, since) && q.to-q.from > maxQueryTime && e.From <= q.to }
+	hasHungQuery := func(k mapKey) bool { return slices.ContainsFunc(queries[k], hangs) }
+	return isLoad(e) && slices.ContainsFunc(awaitedKeys(e, queries, since), hasHungQuery)
+}
+
+// startedFor reports whether q started in the process of e, between since and the end of e.
+func (q query) startedFor(e *Event, since time.Duration) bool {
+	return q.process == e.process() && since <= q.from && q.from <= e.To
+}
+
+// awaitedKeys returns the keys of a load, and the rows of all pages that are built in one batch with its own, by a
+// query that started at since or later.
+func awaitedKeys(e *Event, queries map[mapKey][]query, since time.Duration) (awaited []mapKey) {
 	source, _ := call.SourceOf(e.Call.Map)
-	var awaited []mapKey
 	for _, key := range e.Call.Keys {
 		awaited = append(awaited, mapKey{e.Call.Map, key})
 		if !call.NestsInCache(e.Call.Map) {
 			continue
 		}
 		for _, q := range queries[mapKey{e.Call.Map, key}] {
-			for i := 0; isRelevant(q) && i < len(q.batch); i++ {
+			for i := 0; q.startedFor(e, since) && i < len(q.batch); i++ {
 				awaited = append(awaited, mapKey{source, q.batch[i]})
 			}
 		}
 	}
-	hasHungQuery := func(k mapKey) bool { return slices.ContainsFunc(queries[k], hangs) }
-	return isLoad(e) && slices.ContainsFunc(awaited, hasHungQuery)
+	return awaited
 }
 
 // mayAwaitNestedCall reports whether a load of pages may have joined the load of a more patient caller, which started
@@ -129,8 +137,7 @@ func mayAwaitNestedCall(e *Event, queries map[mapKey][]query) bool {
 		return false
 	}
 	mayOutlast := func(q query) bool {
-		startedDuring := q.process == e.process() && e.From <= q.from && q.from <= e.To
-		return startedDuring && q.from+q.timeout/2+maxQueryTime >= e.To
+		return q.startedFor(e, e.From) && q.from+q.timeout/2+maxQueryTime >= e.To
 	}
 	return slices.ContainsFunc(e.Call.Keys, func(key string) bool {
 		return slices.ContainsFunc(queries[mapKey{e.Call.Map, key}], mayOutlast)
