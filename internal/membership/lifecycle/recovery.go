@@ -22,7 +22,7 @@ const (
 )
 
 // consentTTL is how long a node that takes part in a recovery does not vote, or the old cluster could continue with
-// its vote. It takes part in no other recovery for as long, unless the first is aborted.
+// its vote. It takes part in no other recovery of that cluster for as long, unless the first is aborted.
 const consentTTL = 10 * time.Second
 
 var (
@@ -41,7 +41,12 @@ type recovery struct {
 	yielded    bool                    // this node later consented to another's recovery
 }
 
-func (m *Machine) hasConsented() bool { return m.since(m.consentedAt) < consentTTL }
+// hasConsented reports whether this node takes part in another's recovery. That ends once it is in another cluster,
+// which may need a recovery of its own.
+func (m *Machine) hasConsented() bool {
+	isInOtherCluster := m.cluster != 0 && m.cluster != m.consentedIn
+	return !isInOtherCluster && m.since(m.consentedAt) < consentTTL
+}
 
 // considerRecovery starts a recovery, unless another is under way or too few seeds respond. In that case, requesting
 // consent would only suspend voting while a missing voter may return.
@@ -235,6 +240,7 @@ func (m *Machine) handleConsent(q ConsentRequest) Reply {
 	}
 	m.attempt.yielded = m.state == Recovering
 	m.consentedTo = q.From.ID.Incarnation()
+	m.consentedIn = m.cluster
 	m.consentedAt = m.now
 	m.emit(SuspendVoting{For: consentTTL})
 	if q.From.NextIncarnation == 0 {

@@ -135,3 +135,24 @@ func TestAbortedRecoveryReleasesConsent(t *testing.T) {
 	s.send(ReleaseRequest{From: a1, Attempt: Attempt{NextIncarnation: 12}})
 	expect(t, "consent to c after the release", consents(c1, 13), true)
 }
+
+// The cluster that a recovery has started may lose its quorum at once, and need a recovery of its own.
+func TestConsentEndsInAnotherCluster(t *testing.T) {
+	for cluster, want := range map[transport.ClusterID]error{7: errOtherRecovering, 8: nil} {
+		rejoined := func() *subject {
+			s := newSubject("abc", a1, b1, c1)
+			s.send(ConsentRequest{From: Peer{ID: a1, Cluster: 7, LastLog: s.LastLog}})
+			cfg := s.cfg
+			cfg.Self = restarted(b1)
+			cfg.Cluster = cluster
+			s.Machine = New(s.clock, cfg, s.Machine)
+			s.send(Start{})
+			return s
+		}
+		s := rejoined()
+		expect(t, "its own recovery in "+cluster.String(), first[Reply](s.send(ForceRecovery{})).Err, want)
+		s = rejoined()
+		request := ConsentRequest{From: Peer{ID: restarted(c1), Cluster: cluster, LastLog: s.LastLog}}
+		expect(t, "another's recovery in "+cluster.String(), first[Reply](s.send(request)).Err, want)
+	}
+}
