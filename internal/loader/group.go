@@ -59,7 +59,8 @@ type flight struct {
 	fetch  *fetch
 
 	// isReload is true if the flight replaces an entry that is in doubt or superseded. startFetch copies it from the
-	// waiter, and it never changes. If the source no longer has the key, such a flight removes the entry.
+	// waiter, and it never changes. If the source returns no value or an invalid one, such a flight removes the entry.
+	// With RefreshAfter, its failure briefly pauses the key's reloads and refreshes; see pauseAfter.
 	isReload bool
 	// isFutile is true if the key or the period has changed during the flight, so its value is unlikely to be cached.
 	// forget and markFutile set it, and nothing clears it. A caller that arrived after the load started then does not

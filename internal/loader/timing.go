@@ -33,9 +33,9 @@ type timing struct {
 	loadTime time.Time // when its first load starts at the latest; zero once it has waited for a flight
 
 	outermost *timing // of the call from outside any load function; may be this one
-	// timedOut is true once a wait for the cluster has timed out. stopWaiting sets it, only in the outermost timing,
-	// and nothing clears it. The call and its nested calls then wait no more, or their waits would add up to the
-	// deadline.
+	// timedOut is true once a wait for the cluster has timed out or failed, or the map's shards could not be opened.
+	// stopWaiting sets it, only in the outermost timing, and nothing clears it. The call and its nested calls then wait
+	// no more, or their waits would add up to the deadline.
 	timedOut atomic.Bool
 }
 

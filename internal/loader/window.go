@@ -30,8 +30,11 @@ type window struct {
 	inFlight int       // bytes; at least size() while any store waits
 	waiting  list.List // of *windowWaiter, oldest first
 	// latency is the shortest duration of a store since the window was last empty, so it excludes the queues that
-	// the window itself causes. Until measured is set, it is from the time before.
-	latency  time.Duration
+	// the window itself causes.
+	latency time.Duration
+	// measured is true once a store has succeeded since the window was last empty. observe sets it, and release clears
+	// it. While it is false, latency is from the time before: size still uses it, but stores may wait for
+	// maxWindowWait.
 	measured bool
 }
 
