@@ -151,8 +151,11 @@ func TestConsentEndsInAnotherCluster(t *testing.T) {
 		}
 		s := rejoined()
 		expect(t, "its own recovery in "+cluster.String(), first[Reply](s.send(ForceRecovery{})).Err, want)
+		expect(t, "it recovers in "+cluster.String(), s.Status().State == Recovering, want == nil)
 		s = rejoined()
 		request := ConsentRequest{From: Peer{ID: restarted(c1), Cluster: cluster, LastLog: s.LastLog}}
-		expect(t, "another's recovery in "+cluster.String(), first[Reply](s.send(request)).Err, want)
+		actions := s.send(request)
+		expect(t, "another's recovery in "+cluster.String(), first[Reply](actions).Err, want)
+		expect(t, "it suspends voting in "+cluster.String(), has[SuspendVoting](actions), want == nil)
 	}
 }
