@@ -87,7 +87,7 @@ type memory struct {
 	contacts    contacts
 	ignored     []transport.Incarnation // see [Machine.updateIgnored]
 	consentedTo transport.Incarnation   // the node to whose recovery this one last consented
-	consentedIn transport.ClusterID     // the cluster that this recovery replaces
+	consentedIn transport.ClusterID     // the cluster in which it did so
 	consentedAt time.Time
 	recoveredAs transport.Incarnation // the incarnation that this node's last recovery started
 	abandoned   transport.ClusterID

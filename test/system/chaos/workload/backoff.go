@@ -11,7 +11,8 @@ import (
 const immediateRetries = 3
 
 // awaitedBackOff reports whether a load timed out while the retries of a key that it needs were backing off on its
-// node. A back-off that left the call half of minTimeout does not count, nor one despite which it got a query.
+// node. A back-off counts only if it left the call less than half of minTimeout, and if no query of the key both
+// started and returned during the call.
 func awaitedBackOff(run *Run, e *Event, calls []*Event) bool {
 	hasTimedOut := e.failedWith(imdgo.ErrTimeout) && e.To-e.From >= e.Call.Timeout
 	if !isLoad(e) || !hasTimedOut {

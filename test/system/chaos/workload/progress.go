@@ -145,7 +145,8 @@ func mayAwaitNestedCall(e *Event, queries map[mapKey][]query) bool {
 }
 
 // mustSucceed reports whether a load must return a value. After half of its timeout, a caller runs its own
-// function, whatever hangs elsewhere, unless its node has started a load of the key since it arrived.
+// function, whatever hangs elsewhere, unless its node has started a load of the key since it arrived. For the
+// exception after several hung queries, see awaitedBackOff.
 func mustSucceed(e *Event, queries map[mapKey][]query) bool {
 	return e.Call.Timeout >= minTimeout && !mayHang(e, queries, e.From) && !mayAwaitNestedCall(e, queries)
 }
