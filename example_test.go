@@ -785,12 +785,11 @@ func ExampleWithClusterName() {
 	// Output: true
 }
 
-// In a container with 1 GiB of memory and GOMEMLIMIT=900MiB, this sets the memory budget to half of
-// GOMEMLIMIT, or 450 MiB.
+// In a container with 1 GiB of memory, this lets the cache keep up to 307 MiB alive.
 func ExampleWithMemoryPercent() {
 	cache, err := imdgo.New(
 		imdgo.WithMembers("cache-1.internal", "cache-2.internal", "cache-3.internal"),
-		imdgo.WithMemoryPercent(50))
+		imdgo.WithMemoryPercent(30))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -85,8 +85,9 @@ func (c *Config) apply(s *config.Config) error {
 // write that does not fit evicts the same entries on all instances, so the smallest budget in the cluster
 // applies.
 //
-// With the default GOGC, the heap grows to about twice the live data. If the budget exceeds 20 % of the
-// container's memory, set GOMEMLIMIT to 90 % of the container's limit; see docs/memory.md.
+// The cache keeps at most that much data alive, but the garbage collector lets the heap grow to twice the live data.
+// So that this cannot exceed a container's limit, New sets the collector's soft limit to 90 % of it, until the last
+// cache closes. A limit that the program sets wins, and GOMEMLIMIT=off prevents any; see docs/memory.md.
 func WithMemoryPercent(percent float64) Option {
 	return option(func(s *config.Config) error {
 		if !(percent > 0 && percent <= 100) { // also rejects NaN
@@ -98,8 +99,8 @@ func WithMemoryPercent(percent float64) Option {
 }
 
 // WithMemoryBytes sets the memory budget in bytes, at least 1 MiB. See [WithMemoryPercent] for what
-// the budget covers. It does not follow the application's memory. New rejects a combination of the
-// two options.
+// the budget covers. It does not follow the application's memory, and sets no soft limit for the garbage
+// collector, so in a container, set GOMEMLIMIT. New rejects a combination of the two options.
 func WithMemoryBytes(bytes int64) Option {
 	return option(func(s *config.Config) error {
 		if bytes < config.MinMemory {

@@ -611,6 +611,7 @@ func TestNewWarnsOfUnsafeMemoryBudget(t *testing.T) {
 			"GOMEMLIMIT"},
 		{"no garbage collection", nil, math.MaxInt64, -1, "GOGC is off"},
 	}
+	t.Setenv("GOMEMLIMIT", "off") // the tests may run in a container
 	limit, percent := debug.SetMemoryLimit(-1), debug.SetGCPercent(100)
 	t.Cleanup(func() {
 		debug.SetMemoryLimit(limit)

@@ -8,6 +8,7 @@ const PHRASES = {
   admin_listening: 'serves the management API',
   memory_budget_changed: 'has a new memory budget',
   memory_budget_unsafe: 'has a memory budget that may exceed its available memory',
+  soft_memory_limit_set: 'set a soft memory limit for the garbage collector',
   cluster_bootstrapped: 'bootstrapped a new, empty cluster',
   recovery_requested: 'received a request to recover without the missing voters',
   data_dir_mismatch: 'has no data directory',

@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"slices"
 	"sync"
@@ -24,6 +25,8 @@ type budgetSettings struct {
 	Bytes   int64   // 0 if unset
 }
 
+func (b budgetSettings) isPercentage() bool { return b.Bytes == 0 }
+
 func (b budgetSettings) percent() float64 { return cmp.Or(b.Percent, 20) }
 
 // forLimit returns the memory budget for a memory limit.
@@ -42,11 +45,12 @@ type budget struct {
 	total        int64          // the current budget, in bytes
 	processLimit memlimit.Limit // the memory limit of the process; zero if unknown
 	unreadable   bool           // the last attempt to read a limit failed
+	limitsGC     bool           // this budget maintains the collector's soft limit
 }
 
 func newBudget(settings budgetSettings, sources memlimit.Sources, log hclog.Logger) (*budget, error) {
 	process, err := sources.Read()
-	if process.Bytes == 0 && settings.Bytes == 0 {
+	if process.Bytes == 0 && settings.isPercentage() {
 		return nil, errs.Wrap("determining the memory limit", "", err)
 	}
 	total := settings.forLimit(process)
@@ -61,11 +65,31 @@ func newBudget(settings budgetSettings, sources memlimit.Sources, log hclog.Logg
 
 // noteReadError warns when the limit from which the budget derives becomes unreadable. The caller holds mu.
 func (b *budget) noteReadError(err error) {
-	if err != nil && !b.unreadable && b.settings.Bytes == 0 {
+	if err != nil && !b.unreadable && b.settings.isPercentage() {
 		b.log.Warn("failed to read a memory limit, so the budget may exceed it: set GOMEMLIMIT or WithMemoryBytes",
 			"event", "memory_limit_unreadable", "budget_bytes", b.total, "error", err)
 	}
 	b.unreadable = err != nil
+}
+
+// setLimitsGC makes b maintain the collector's soft limit from now on, or no longer.
+func (b *budget) setLimitsGC(limitsGC bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.limitsGC = limitsGC
+	b.updateSoftLimit()
+}
+
+// updateSoftLimit adjusts the collector's soft limit to the limit of the process. The caller holds mu.
+func (b *budget) updateSoftLimit() {
+	if !b.limitsGC {
+		return
+	}
+	soft := memlimit.SetSoftLimit(b.processLimit)
+	if soft != 0 {
+		b.log.Info("set the garbage collector's soft memory limit: to override it, set GOMEMLIMIT to a size or to off",
+			"event", "soft_memory_limit_set", "limit_bytes", soft, "container_bytes", b.processLimit.Bytes)
+	}
 }
 
 // read rereads the memory limit, and returns the budget in bytes. It keeps the previous budget if the new
@@ -81,6 +105,7 @@ func (b *budget) read() int64 {
 		return b.total
 	}
 	b.processLimit = process
+	b.updateSoftLimit()
 	total := max(b.settings.forLimit(process), MinMemory)
 	change := max(total-b.total, b.total-total)
 	if change >= b.total/10 {
@@ -108,25 +133,40 @@ func (b *budget) unsafeReasonFor(total int64) string {
 	return memlimit.ReadGC().Warning(total, b.processLimit)
 }
 
+// excessiveShareReason explains why percentage budgets of total bytes leave the service too little of its container,
+// or returns "". At startup, the live heap does not show yet what the service will need.
+func (b *budget) excessiveShareReason(total int64) string {
+	container, _ := b.sources.Cgroup() // newBudget has logged any error
+	if !b.settings.isPercentage() || container == 0 || total <= container/2 {
+		return ""
+	}
+	return fmt.Sprintf("the budget takes more than half of the container's %d MiB, so the service may not fit "+
+		"beside it: lower WithMemoryPercent, or size the cache with WithMemoryBytes and GOMEMLIMIT", container>>20)
+}
+
 // A budgetSet holds the budgets of caches that share one memory limit.
 type budgetSet struct {
+	isProcess bool // false for a node of a test network, which must not configure the collector
+
 	mu  sync.Mutex // guards all
 	all []*budget
 }
 
 // processBudgets holds the budgets of this process's open caches.
-var processBudgets budgetSet
+var processBudgets = budgetSet{isProcess: true}
 
-// add adds b, and warns if the budgets may not fit into the memory together.
+// add adds b, and warns if the budgets may not fit into the memory together. While the set has a percentage budget,
+// the collector has a soft limit. Whoever chooses a fixed size manages the memory.
 func (s *budgetSet) add(b *budget) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.all = append(s.all, b)
+	b.setLimitsGC(s.isProcess && b.settings.isPercentage())
 	var total int64
 	for _, b := range s.all {
 		total += b.bytes()
 	}
-	switch reason := b.unsafeReasonFor(total); {
+	switch reason := cmp.Or(b.unsafeReasonFor(total), b.excessiveShareReason(total)); {
 	case reason == "":
 	case len(s.all) == 1:
 		b.log.Warn("memory budget may exceed available memory", "event", "memory_budget_unsafe",
@@ -137,10 +177,19 @@ func (s *budgetSet) add(b *budget) {
 	}
 }
 
+// remove removes b, if it is in the set.
 func (s *budgetSet) remove(b *budget) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.all = slices.DeleteFunc(s.all, func(other *budget) bool { return other == b })
+	i := slices.Index(s.all, b)
+	if i < 0 {
+		return
+	}
+	s.all = slices.Delete(s.all, i, i+1)
+	b.setLimitsGC(false)
+	if !slices.ContainsFunc(s.all, func(other *budget) bool { return other.settings.isPercentage() }) {
+		memlimit.RemoveSoftLimit()
+	}
 }
 
 // partitionSettings holds the options for partitioned maps.

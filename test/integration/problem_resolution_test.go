@@ -315,6 +315,7 @@ func TestPartitionIsNotFullAfterClear(t *testing.T) {
 
 // A program may configure the garbage collector after New.
 func TestBudgetProblemFollowsTheGarbageCollector(t *testing.T) {
+	t.Setenv("GOMEMLIMIT", "off") // the tests may run in a container
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
 	percent := debug.SetGCPercent(-1)
 	defer debug.SetGCPercent(percent)

@@ -1,6 +1,5 @@
-// Package memlimit determines the memory limit of this process. It also checks whether a memory
-// budget fits into the limit with the current settings of Go's garbage collector. It changes no
-// settings.
+// Package memlimit determines the memory limit of this process, keeps Go's garbage collector within a container's
+// limit, and checks whether a memory budget fits.
 package memlimit
 
 import (
@@ -19,6 +18,9 @@ type Limit struct {
 	Source string // GOMEMLIMIT, cgroup or machine
 }
 
+// IsContainer reports whether l is the limit of a container.
+func (l Limit) IsContainer() bool { return l.Source == "cgroup" }
+
 // String returns the limit in MiB, with its source.
 func (l Limit) String() string { return fmt.Sprintf("%d MiB (%s)", l.Bytes>>20, l.Source) }
 
@@ -29,7 +31,7 @@ type Sources struct {
 
 // System reads the limits of this process and this machine.
 var System = Sources{
-	GoMemLimit: func() (int64, error) { return zeroIfUnlimited(ReadGC().MemLimit), nil },
+	GoMemLimit: func() (int64, error) { return programSoftLimit(), nil },
 	Cgroup:     cgroupLimit,
 	Machine:    func() (int64, error) { return fromMemlimit(memlimit.FromSystem()) },
 }
@@ -65,7 +67,7 @@ func (s Sources) Read() (Limit, error) {
 	for _, source := range []struct {
 		name string
 		read func() (int64, error)
-	}{{"GOMEMLIMIT", s.GoMemLimit}, {"cgroup", s.Cgroup}, {"machine", s.Machine}} {
+	}{{"cgroup", s.Cgroup}, {"GOMEMLIMIT", s.GoMemLimit}, {"machine", s.Machine}} { // the first wins a tie
 		bytes, err := source.read()
 		if err != nil {
 			readErr = errors.Join(readErr, fmt.Errorf("reading the memory limit of the %s: %w", source.name, err))
@@ -81,24 +83,34 @@ func (s Sources) Read() (Limit, error) {
 	return smallest, readErr
 }
 
-// GC holds the settings of the garbage collector.
+// GC holds the settings and the state of the garbage collector.
 type GC struct {
-	Percent  int64 // GOGC; math.MaxInt64 if it is off
-	MemLimit int64 // GOMEMLIMIT in bytes; math.MaxInt64 if it is not set
+	Percent     int64 // GOGC; math.MaxInt64 if it is off
+	MemLimit    int64 // the soft limit in bytes; math.MaxInt64 if there is none
+	IsAutomatic bool  // MemLimit is not the program's choice; see [SetSoftLimit]
+	Live        int64 // the live heap at the last collection, in bytes
 }
 
-// ReadGC reads the current settings of the garbage collector.
+// ReadGC reads the current settings and state of the garbage collector.
 func ReadGC() GC {
-	samples := []metrics.Sample{{Name: "/gc/gogc:percent"}, {Name: "/gc/gomemlimit:bytes"}}
-	metrics.Read(samples)
-	return GC{toInt64(samples[0].Value), toInt64(samples[1].Value)}
+	automatic.Lock()
+	defer automatic.Unlock()
+	limit := currentSoftLimit()
+	return GC{
+		Percent:     readMetric("/gc/gogc:percent"),
+		MemLimit:    limit,
+		IsAutomatic: limit == automatic.limit,
+		Live:        readMetric("/gc/heap/live:bytes"),
+	}
 }
 
-func toInt64(v metrics.Value) int64 {
-	if v.Kind() != metrics.KindUint64 {
+func readMetric(name string) int64 {
+	samples := []metrics.Sample{{Name: name}}
+	metrics.Read(samples)
+	if samples[0].Value.Kind() != metrics.KindUint64 {
 		return math.MaxInt64
 	}
-	return int64(min(v.Uint64(), math.MaxInt64))
+	return int64(min(samples[0].Value.Uint64(), math.MaxInt64))
 }
 
 // These constants estimate the memory that a process needs in addition to its live heap.
@@ -116,18 +128,30 @@ const (
 // Required returns the total memory that a process with the given live heap needs.
 func Required(live int64) int64 { return live + int64(float64(live)*Overhead) + Fixed }
 
-// Warning explains why a live heap of the given size may not fit into the process's memory limit, or
-// returns "" if it fits. Without GOMEMLIMIT, Go lets the heap grow to (1 + GOGC/100) times the live heap,
-// regardless of the cgroup's limit. See "A Guide to the Go Garbage Collector", go.dev/doc/gc-guide.
-func (gc GC) Warning(live int64, process Limit) string {
-	if required := Required(live); required > process.Bytes {
+// Warning explains why a budget may not fit into the process's memory limit beside the rest of the live heap, and what
+// to change. It returns "" if the budget fits.
+func (gc GC) Warning(budget int64, process Limit) string {
+	if required := Required(budget); required > process.Bytes {
 		return fmt.Sprintf("the budget needs %d MiB, including %d%% of GC headroom and %d MiB of process overhead, "+
-			"but only %s are available",
+			"but only %s are available: lower the budget, or add memory",
 			required>>20, int(Overhead*100), Fixed>>20, process)
 	}
-	if gc.MemLimit < math.MaxInt64 {
-		return ""
+	if gc.MemLimit == math.MaxInt64 {
+		return gc.warningWithoutSoftLimit(max(budget, gc.Live), process)
 	}
+	if process.IsContainer() && !gc.IsAutomatic && gc.MemLimit >= process.Bytes {
+		return fmt.Sprintf("GOMEMLIMIT is %d MiB, but only %s are available: set it to 90%% of that",
+			gc.MemLimit>>20, process)
+	}
+	if gc.Live > gc.MemLimit/4*3 { // the collector then runs over three times as often as at GOGC=100
+		return fmt.Sprintf("the service and the cache keep %d MiB alive under a soft limit of %d MiB, so the garbage "+
+			"collector runs often: lower the budget, or add memory", gc.Live>>20, gc.MemLimit>>20)
+	}
+	return ""
+}
+
+// warningWithoutSoftLimit is the part of Warning for a heap that grows to (1 + GOGC/100) times the live bytes.
+func (gc GC) warningWithoutSoftLimit(live int64, process Limit) string {
 	if gc.Percent == math.MaxInt64 {
 		return "GOGC is off and GOMEMLIMIT is not set, so the garbage collector never runs: set GOMEMLIMIT"
 	}

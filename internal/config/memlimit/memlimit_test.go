@@ -48,7 +48,7 @@ func TestSmallestLimit(t *testing.T) {
 		}},
 		{"equal limits", source(512 * mib), source(512 * mib), source(512 * mib), memlimit.Limit{
 			Bytes:  512 * mib,
-			Source: "GOMEMLIMIT",
+			Source: "cgroup",
 		}},
 	}
 	for _, test := range tests {
@@ -108,18 +108,19 @@ func TestWarningIfLiveHeapDoesNotFit(t *testing.T) {
 		{"heap can double", memlimit.GC{Percent: 100, MemLimit: none}, 2 * live, ""},
 		{"heap cannot double", memlimit.GC{Percent: 100, MemLimit: none}, 2*live - 1, "GOGC=100"},
 		{"heap cannot double, smaller GOGC", memlimit.GC{Percent: 50, MemLimit: none}, 2*live - 1, ""},
-		{"GOMEMLIMIT large enough", memlimit.GC{
-			Percent:  100,
-			MemLimit: memlimit.Required(live),
-		}, memlimit.Required(live), ""},
-		{"GOMEMLIMIT too small", memlimit.GC{
-			Percent:  100,
-			MemLimit: memlimit.Required(live) - 1,
-		}, memlimit.Required(live) - 1, "the budget needs"},
-		{"GOGC off, with GOMEMLIMIT", memlimit.GC{
-			Percent:  none,
-			MemLimit: memlimit.Required(live),
-		}, memlimit.Required(live), ""},
+		{"live heap cannot double", memlimit.GC{Percent: 100, MemLimit: none, Live: 3 * live}, 5 * live, "GOGC=100"},
+		{"memory large enough", memlimit.GC{Percent: 100, MemLimit: live}, memlimit.Required(live), ""},
+		{"memory too small", memlimit.GC{Percent: 100, MemLimit: live}, memlimit.Required(live) - 1,
+			"the budget needs"},
+		{"GOMEMLIMIT at the container's limit", memlimit.GC{Percent: 100, MemLimit: 2 * live}, 2 * live,
+			"GOMEMLIMIT is 2000 MiB"},
+		{"automatic limit after a resize that another cache has noticed",
+			memlimit.GC{Percent: 100, MemLimit: 4 * live, IsAutomatic: true}, 2 * live, ""},
+		{"live heap at three quarters of the soft limit",
+			memlimit.GC{Percent: 100, MemLimit: 4 * live, Live: 3 * live}, 5 * live, ""},
+		{"live heap above that", memlimit.GC{Percent: 100, MemLimit: 4 * live, Live: 3*live + 1}, 5 * live,
+			"keep 3000 MiB alive under a soft limit of 4000 MiB"},
+		{"GOGC off, with GOMEMLIMIT", memlimit.GC{Percent: none, MemLimit: live}, memlimit.Required(live), ""},
 		{"GOGC off, without GOMEMLIMIT", memlimit.GC{Percent: none, MemLimit: none}, 100 * live, "GOGC is off"},
 		{"budget is all memory", memlimit.GC{Percent: 100, MemLimit: none}, live, "the budget needs"},
 	}
