@@ -41,7 +41,7 @@ func ExampleOnlyCopy() {
 	}
 	defer cache.Close()
 	sessions, err := imdgo.OpenMap[string, string](cache, "sessions",
-		imdgo.OnlyCopy(), imdgo.MaxBytes(64<<20), imdgo.TTL(24*time.Hour))
+		imdgo.OnlyCopy(), imdgo.MaxBytes(16<<20), imdgo.TTL(24*time.Hour))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -27,7 +27,7 @@ func ExampleOpenPartitionedMap() {
 
 	type session struct{ User string }
 	sessions, err := imdgo.OpenPartitionedMap[string, session](cache, "sessions",
-		imdgo.OnlyCopy(), imdgo.MaxBytes(64<<20), imdgo.TTL(30*time.Minute))
+		imdgo.OnlyCopy(), imdgo.MaxBytes(16<<20), imdgo.TTL(30*time.Minute))
 	if err != nil {
 		log.Fatal(err)
 	}

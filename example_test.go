@@ -339,7 +339,7 @@ func ExampleOpenMap() {
 	defer cache.Close()
 
 	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions",
-		imdgo.OnlyCopy(), imdgo.MaxBytes(64<<20), imdgo.TTL(30*time.Minute))
+		imdgo.OnlyCopy(), imdgo.MaxBytes(16<<20), imdgo.TTL(30*time.Minute))
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -187,7 +187,7 @@ func (waitForAll) applyMap(s *kv.MapOptions) error {
 // OnlyCopy returns a [MapOption] for entries that cannot be reloaded, such as sessions, tokens and one-time codes:
 //
 //	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions",
-//		imdgo.OnlyCopy(), imdgo.MaxBytes(64<<20), imdgo.TTL(24*time.Hour))
+//		imdgo.OnlyCopy(), imdgo.MaxBytes(16<<20), imdgo.TTL(24*time.Hour))
 //
 // It stands for [NoEviction], for SchemaVersion(1) unless you pass a [SchemaVersion], and, in a [Map], for
 // [WaitForAll]. Add [MaxBytes], or the map can take the memory of all others. A policy that evicts is [ErrInvalid],
@@ -263,6 +263,7 @@ func (m MaxBytes) applyMap(s *kv.MapOptions) error {
 	if minCost := store.Cost(0, 0); int64(m) < minCost {
 		return errs.Invalidf("MaxBytes(%d): must be at least %d, the size of an empty entry", int64(m), minCost)
 	}
+	s.MaxBytes = int64(m)
 	s.Declare = append(s.Declare, command.Option{Field: command.FieldBytes, Value: uint64(m)})
 	return nil
 }

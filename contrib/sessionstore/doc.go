@@ -7,7 +7,7 @@
 //	defer cache.Close()
 //
 //	manager := scs.New()
-//	manager.Store, err = sessionstore.New(cache, "sessions", imdgo.MaxBytes(64<<20))
+//	manager.Store, err = sessionstore.New(cache, "sessions", imdgo.MaxBytes(16<<20))
 //
 // Sessions are read from local memory. Once a login or a logout returns, it counts on every connected instance.
 //

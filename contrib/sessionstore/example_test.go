@@ -17,7 +17,7 @@ func ExampleNew() {
 		log.Fatal(err)
 	}
 	defer cache.Close()
-	store, err := sessionstore.New(cache, "sessions", imdgo.MaxBytes(64<<20))
+	store, err := sessionstore.New(cache, "sessions", imdgo.MaxBytes(16<<20))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -37,7 +37,7 @@ func openStore() (*sessionstore.Store, func() error) {
 	if err != nil {
 		log.Fatal(err)
 	}
-	store, err := sessionstore.New(cache, "sessions", imdgo.MaxBytes(64<<20))
+	store, err := sessionstore.New(cache, "sessions", imdgo.MaxBytes(16<<20))
 	if err != nil {
 		log.Fatal(err)
 	}

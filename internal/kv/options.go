@@ -25,8 +25,9 @@ type MapOptions struct {
 	WaitForAll    bool
 	OnlyCopy      bool
 
-	NoEviction          bool // the last policy is NoEviction
-	NamesEvictingPolicy bool // some option is a policy that evicts, even if a later one overrides it
+	MaxBytes            int64 // the last MaxBytes, or 0
+	NoEviction          bool  // the last policy is NoEviction
+	NamesEvictingPolicy bool  // some option is a policy that evicts, even if a later one overrides it
 }
 
 // durations holds the map options that concern the age of entries. Zero means that an option is not set.

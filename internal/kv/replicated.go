@@ -3,6 +3,7 @@ package kv
 import (
 	"context"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
@@ -39,7 +40,24 @@ func OpenReplicated(s *Store, name string, schema Schema, opts MapOptions) (*Rep
 	if m.guarantee.Bounded {
 		m.startReadLease()
 	}
+	if opts.NoEviction {
+		m.warnIfAboveCapacity(opts.MaxBytes)
+	}
 	return &Replicated{m}, nil
+}
+
+// warnIfAboveCapacity logs a MaxBytes that is too high to keep a NoEviction map from displacing all other entries.
+func (m *Map) warnIfAboveCapacity(maxBytes int64) {
+	s := m.Store
+	if s.IsClient() || maxBytes == math.MaxInt64 {
+		return
+	}
+	capacity := s.node.Capacity()
+	if maxBytes > capacity && s.LogLimiter.Allow("capacity\n"+m.Name) {
+		s.Log.Warn("MaxBytes of a NoEviction map exceeds the memory for entries, so the map can displace all others: "+
+			"lower MaxBytes, or raise the memory budget",
+			"event", "max_bytes_too_high", "map", m.Name, "max_bytes", maxBytes, "capacity_bytes", capacity)
+	}
 }
 
 // firstLeaseTimeout is how long opening a map waits for its read lease.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log"
 	"log/slog"
+	"math"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -129,6 +130,34 @@ func TestBlockedLogDoesNotStopTheCluster(t *testing.T) {
 		ok(t, followers[1].Cache.Set("k", 1))
 		c.Stop(c.Leader().Name)
 		ok(t, followers[1].Cache.Set("k", 2))
+	})
+}
+
+// A budget of 40 MiB leaves 34 MiB for entries.
+func TestMaxBytesAboveTheRoomForEntriesIsLogged(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var output lockedBuffer
+		logger := imdgo.WithLogger(slog.New(slog.NewTextHandler(&output, nil)))
+		c := newSingleNode(t, imdgo.WithMemoryBytes(40<<20), logger)
+		for range 2 {
+			open[string, int](t, c, "sessions", imdgo.OnlyCopy(), imdgo.MaxBytes(34<<20+1))
+		}
+		open[string, int](t, c, "keys", imdgo.MaxBytes(64<<20), imdgo.NoEviction)
+		open[string, int](t, c, "fits", imdgo.OnlyCopy(), imdgo.MaxBytes(34<<20))
+		open[string, int](t, c, "unlimited", imdgo.OnlyCopy(), imdgo.MaxBytes(math.MaxInt64))
+		open[string, int](t, c, "evicts", imdgo.MaxBytes(64<<20))
+		_, err := imdgo.OpenPartitionedMap[string, int](c, "partitioned", imdgo.OnlyCopy(), imdgo.MaxBytes(64<<20))
+		ok(t, err)
+		client, err := imdgo.New(imdgo.WithClientMode(), imdgo.WithMembers("127.0.0.1:1"), logger)
+		ok(t, err)
+		open[string, int](t, client, "tokens", imdgo.OnlyCopy(), imdgo.MaxBytes(64<<20))
+		ok(t, client.Close())
+		ok(t, c.Close())
+		const event = "event=max_bytes_too_high"
+		if output.count(event) != 2 || output.count(event+" map=sessions") != 1 || output.count(event+" map=keys") != 1 {
+			t.Errorf("want one warning each for the maps sessions and keys:\n%s", &output)
+		}
 	})
 }
 
