@@ -35,6 +35,7 @@ func (c Consistency) applyRead(s *node.Guarantee) error {
 }
 
 func (c Consistency) applyMap(s *kv.MapOptions) error {
+	s.HasRead = true
 	s.Read.Linearizable = false // the last option counts
 	return c.applyRead(&s.Read)
 }
@@ -64,6 +65,7 @@ func (m MaxStaleness) applyRead(s *node.Guarantee) error {
 }
 
 func (m MaxStaleness) applyMap(s *kv.MapOptions) error {
+	s.HasRead = true
 	s.Read.Bounded = false // the last option counts
 	return m.applyRead(&s.Read)
 }

@@ -154,11 +154,12 @@ func ExampleMaxIdle() {
 	if err := sessions.Set(context.Background(), "s-1", "ada"); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(sessions.Get("s-1")) // counts as a use
+	entry, err := sessions.GetEntry(context.Background(), "s-1") // counts as a use
+	fmt.Println(entry.Value, err)
 	left, _ := sessions.TTL("s-1")
 	fmt.Println(left.Round(time.Minute))
 	// Output:
-	// ada true
+	// ada <nil>
 	// 40m0s
 }
 

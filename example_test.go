@@ -345,13 +345,13 @@ func ExampleOpenMap() {
 	}
 	ctx := context.Background()
 	_ = sessions.Set(ctx, "s-1", Session{User: "Ada", Roles: []string{"admin"}})
-	s, ok := sessions.Get("s-1")
-	fmt.Println(s.User, s.Roles, ok)
+	entry, err := sessions.GetEntry(ctx, "s-1")
+	fmt.Println(entry.Value.User, entry.Value.Roles, err)
 
 	left, _ := sessions.TTL("s-1")
 	fmt.Println(left.Round(time.Minute))
 	// Output:
-	// Ada [admin] true
+	// Ada [admin] <nil>
 	// 30m0s
 }
 

@@ -189,17 +189,14 @@ func (waitForAll) applyMap(s *kv.MapOptions) error {
 //	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions",
 //		imdgo.OnlyCopy(), imdgo.MaxBytes(16<<20), imdgo.TTL(24*time.Hour))
 //
-// It stands for [NoEviction], for SchemaVersion(1) unless you pass a [SchemaVersion], and, in a [Map], for
-// [WaitForAll]. Add [MaxBytes], or the map can take the memory of all others. A policy that evicts is [ErrInvalid],
-// and so is every call of GetOrLoad or GetOrLoadMany.
+// Such a map never evicts, so add [MaxBytes], or it can take the memory of all others. Its entries survive a release
+// that adds a field, and in a [Map], a write counts on all connected instances once it returns. For that, OnlyCopy
+// implies [NoEviction], [WaitForAll], and SchemaVersion(1) unless you pass a [SchemaVersion]. A policy that evicts is
+// [ErrInvalid], and so is every call of GetOrLoad or GetOrLoadMany.
 //
-// If the static list in [WithMembers] has three or more addresses, or DNS discovery has a [WithMinInstances] of three
-// or more, a Map without a [MaxStaleness] gets one of 5 seconds. An isolated instance then stops accepting deleted
-// entries. With two instances, the survivor of a crash keeps reading.
-//
-// While this instance joins its cluster or catches up, [Map.Get] misses, but [Map.GetEntry] confirms a miss as a
-// [Linearizable] read does, or fails. So read a deny list with GetEntry. In a [PartitionedMap], Get and GetEntry
-// confirm every miss.
+// Read with [Map.GetEntry]. If this instance may have missed a logout, because it is starting or has been cut off,
+// GetEntry asks the other instances, or fails. [Map.Get] cannot fail, so it then misses, or finds a deleted entry.
+// docs/recipes.md gives the times, which a [Consistency] or a [MaxStaleness] of your own replaces.
 //
 // Without [WithDataDir], the entries are lost if all instances stop, or if a majority of the voters crashes; in a
 // PartitionedMap, also if all replicas of a partition do. Use OnlyCopy from the first release: adding it to a map

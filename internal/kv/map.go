@@ -29,12 +29,13 @@ type Map struct {
 	OnlyCopy bool // the entries cannot be reloaded
 	durations
 
-	guarantee   node.Guarantee // the default consistency of reads
-	waitsForAll bool           // see awaitMembers
-	router      router
-	renewer     renewer
-	opened      *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
-	local       *Shard        // the only shard of a replicated map; nil if the map is partitioned
+	guarantee    node.Guarantee // the default consistency of reads
+	waitsForAll  bool           // see awaitMembers
+	needsContact bool           // see awaitContact
+	router       router
+	renewer      renewer
+	opened       *registry.Map // this process's registration of the map; nil if opened with [OpenExisting]
+	local        *Shard        // the only shard of a replicated map; nil if the map is partitioned
 }
 
 // newMap validates the arguments of OpenMap and OpenPartitionedMap. The caller must call finishOpen.
@@ -75,14 +76,15 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 			Name:     name,
 			Declared: len(opts.Declare) > 0,
 		},
-		Schema:      schema,
-		Counters:    counters,
-		Shared:      s.sharedOf(name),
-		OnlyCopy:    opts.OnlyCopy,
-		durations:   opts.durations,
-		guarantee:   opts.Read,
-		waitsForAll: opts.WaitForAll,
-		renewer:     renewer{s, opts.Idle, renewThreshold(opts.Idle)},
+		Schema:       schema,
+		Counters:     counters,
+		Shared:       s.sharedOf(name),
+		OnlyCopy:     opts.OnlyCopy,
+		durations:    opts.durations,
+		guarantee:    opts.Read,
+		waitsForAll:  opts.WaitForAll,
+		needsContact: opts.OnlyCopy && !opts.HasRead,
+		renewer:      renewer{s, opts.Idle, renewThreshold(opts.Idle)},
 	}, nil
 }
 

@@ -4,13 +4,18 @@ import (
 	"context"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/node"
 )
 
 // This file holds what differs in a map whose entries cannot be reloaded; see imdgo.OnlyCopy.
 
-// onlyCopyStaleness is the default MaxStaleness of a replicated map. It outlasts an election.
-const onlyCopyStaleness = 5 * time.Second
+const (
+	// onlyCopyStaleness is the default MaxStaleness of a replicated map. It outlasts an election.
+	onlyCopyStaleness = 5 * time.Second
+	// maxContactAge must be less than the second for which a write waits for a member; see package confirm.
+	maxContactAge = 900 * time.Millisecond
+)
 
 // applyOnlyCopyDefaults sets the options that OnlyCopy implies only in a replicated map.
 func (m *Map) applyOnlyCopyDefaults() {
@@ -20,6 +25,29 @@ func (m *Map) applyOnlyCopyDefaults() {
 		m.guarantee.Bounded = true
 		m.guarantee.Staleness = onlyCopyStaleness
 	}
+}
+
+// awaitContact waits until this node has reached a quorum within maxContactAge, if the map needs that.
+//
+// Suppose that node C pauses while A deletes a session. A waits a second for C, and then confirms the logout. If C
+// answered the user's next request from its replica, it would find the session, and the application would store it
+// again. A node whose contact is younger than that second has not been skipped.
+func (m *Map) awaitContact(ctx context.Context) error {
+	if !m.needsContact {
+		return nil
+	}
+	n := m.Store.node
+	if n.Reads.IsCurrent(maxContactAge) {
+		return nil
+	}
+	if n.IsServing() && n.Reads.HasAtMostTwoMembers(maxContactAge) { // the survivor of two never reaches a quorum
+		return nil
+	}
+	if err := m.Store.Err(); err != nil {
+		return err
+	}
+	_, err := n.Reads.Await(guard.Context(ctx), node.Guarantee{Bounded: true, Staleness: maxContactAge})
+	return m.Store.orClosed(err)
 }
 
 // readConfirmingMiss is like [Map.read], but repeats a miss as a linearizable read, unless the replica is that of a

@@ -14,6 +14,7 @@ type MapOptions struct {
 	Err     error // set if an option is invalid
 	Declare []command.Option
 	Read    node.Guarantee // the default consistency of lookups
+	HasRead bool           // the user has chosen Read, if only as Eventual
 	HasTTL  bool
 	durations
 

@@ -51,6 +51,9 @@ func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Pa
 func (m *Partitioned) TTL(ctx context.Context, key Key) (left time.Duration, err error) {
 	const op = "reading a TTL"
 	defer errs.Catch(m.Store.Fail, &err)
+	if err := m.awaitContact(ctx); err != nil {
+		return 0, m.Wrap(op, err)
+	}
 	h, err := m.read(ctx, key, ReadOptions{})
 	left, ok := m.remaining(&h.Entry)
 	if ok && m.Checker.IsForeign(h.Format) {

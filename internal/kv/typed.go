@@ -255,6 +255,9 @@ func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h
 
 // GetEntry is Read with the application's context. A local hit does not pay for [guard.Context].
 func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions) (V, Hit, error) {
+	if !opts.Explicit && opts.Err == nil {
+		opts.Err = t.m.awaitContact(ctx)
+	}
 	if opts.Explicit || opts.Err != nil || !guard.IsActive(ctx) {
 		return t.Read(guard.Context(ctx), key, opts)
 	}

@@ -63,6 +63,20 @@ func (r *Reads) IsCurrent(d time.Duration) bool {
 	return since(r.clock, f.Moment) <= d
 }
 
+// HasAtMostTwoMembers reports whether the cluster had at most two members at some time within the last d. Reading the
+// configuration allocates, so it does that only once per d.
+func (r *Reads) HasAtMostTwoMembers(d time.Duration) bool {
+	if last := r.lastPair.Load(); last != nil && since(r.clock, *last) <= d {
+		return true
+	}
+	now := currentMoment(r.clock)
+	if replica := r.metadata.Replica(); replica != nil && len(replica.Servers()) > 2 {
+		return false
+	}
+	r.lastPair.Store(&now)
+	return true
+}
+
 // renewLeaseLoop renews the read lease periodically until ctx is done.
 func (r *Reads) renewLeaseLoop(ctx context.Context) {
 	for ctx.Err() == nil {

@@ -31,6 +31,7 @@ type Reads struct {
 	freshness freshness
 	lease     readLease
 	batcher   readIndexBatcher
+	lastPair  atomic.Pointer[forward.Moment] // see HasAtMostTwoMembers
 }
 
 // Guarantee is the consistency that a read requires of the local replica. All conditions must hold.

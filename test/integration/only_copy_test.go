@@ -162,9 +162,11 @@ func TestPartitionedOnlyCopyConfirmsEveryMiss(t *testing.T) {
 			}
 		}
 
+		time.Sleep(time.Second)
+		wantResults(t, result(reader.Get(ctx, "new0")), "1 <nil>")
 		c.Isolate("n2")
 		defer c.Heal()
-		wantResults(t, result(reader.Get(ctx, "new0")), "1 <nil>") // a hit needs no quorum
+		wantResults(t, result(reader.Get(ctx, "new0")), "1 <nil>") // after recent contact, a hit needs no quorum
 		_, err := reader.Get(ctxWithin(time.Second), "missing")
 		wantUnknown(t, err)
 		_, err = reader.GetEntry(ctxWithin(time.Second), "missing")
@@ -234,14 +236,19 @@ func TestClientDeletesFromAnOnlyCopyMap(t *testing.T) {
 }
 
 func TestOnlyCopyHitDoesNotAllocate(t *testing.T) {
-	m := open[string, int](t, newSingleNode(t), "m", imdgo.OnlyCopy(), imdgo.MaxStaleness(time.Minute))
-	ok(t, m.Set(ctx, "k", 1))
-	wantResults(t, result(m.Get("k")), "1 true")
-	hit := func() {
-		m.Get("k")
-		_, _ = m.GetEntry(ctx, "k")
+	for size := 1; size <= 3; size++ {
+		synctest.Test(t, func(t *testing.T) {
+			m := open[string, int](t, imdgotest.NewCluster(t, size).Leader().Cache, "m", imdgo.OnlyCopy())
+			ok(t, m.Set(ctx, "k", 1))
+			time.Sleep(2 * onlyCopyStaleness)
+			wantResults(t, result(m.Get("k")), "1 true")
+			hit := func() {
+				m.Get("k")
+				_, _ = m.GetEntry(ctx, "k")
+			}
+			atMost(t, "allocations", testing.AllocsPerRun(10_000, hit), 0)
+		})
 	}
-	atMost(t, "allocations", testing.AllocsPerRun(10_000, hit), 0)
 }
 
 func TestMinInstancesDecidesTheStalenessOfOnlyCopy(t *testing.T) {

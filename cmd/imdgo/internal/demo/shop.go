@@ -170,7 +170,7 @@ func pagePath(product int) string { return fmt.Sprint("/product/", product) }
 
 func (s *shop) showProduct(ctx context.Context) {
 	id := pickProduct()
-	s.sessions.Get(pickSession())
+	_, _ = s.sessions.GetEntry(ctx, pickSession())
 	_, _ = s.prices.GetOrLoad(ctx, id, func(ctx context.Context, _ int) (float64, error) {
 		return 9.5 + float64(rand.IntN(90)), simulateQuery(ctx, 4*time.Millisecond)
 	})
