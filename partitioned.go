@@ -143,13 +143,13 @@ func (m *PartitionedMap[K, V]) Delete(ctx context.Context, keys ...K) error {
 // instances may lag by milliseconds, or longer during a fault. Invalidations keep their order only within a
 // partition.
 func (m *PartitionedMap[K, V]) Invalidate(ctx context.Context, keys ...K) error {
-	return m.kv.Invalidate(guard.Context(ctx), m.typed.Keys(keys))
+	return partial[K](m.kv, m.kv.Invalidate(guard.Context(ctx), m.typed.Keys(keys)))
 }
 
 // InvalidateAll is [PartitionedMap.Invalidate] for all keys. See [Map.InvalidateAll]. Each partition serves
 // reads again as soon as it has applied the removal.
 func (m *PartitionedMap[K, V]) InvalidateAll(ctx context.Context) error {
-	return m.kv.InvalidateAll(guard.Context(ctx))
+	return partial[K](m.kv, m.kv.InvalidateAll(guard.Context(ctx)))
 }
 
 // DeleteIfVersion removes the entry under key if its version is old, and reports whether it did.

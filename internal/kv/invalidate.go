@@ -11,7 +11,8 @@ import (
 )
 
 // This file adds invalidations to the node's queue. Each tells the Observer only afterwards, so that a load that starts
-// later sees the invalidation as pending. A client queues nothing; see client.go.
+// later sees the invalidation as pending. A client queues nothing; see client.go. Nor does a map with OnlyCopy, because
+// a pending removal can be lost, or be widened to the whole map.
 
 // Invalidate makes reads on this node miss keys immediately, and queues their removal from the cluster. The
 // removal is retried, so it may be applied more than once.
@@ -20,6 +21,9 @@ func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 	defer errs.Catch(m.Store.Fail, &err)
 	if m.Store.IsClient() {
 		return m.Wrap(op, m.sendKeys(ctx, keys))
+	}
+	if m.OnlyCopy {
+		return m.Delete(context.WithoutCancel(ctx), keys)
 	}
 	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait) // for both waits together
 	defer cancel()
@@ -45,6 +49,9 @@ func (m *Map) InvalidateAll(ctx context.Context) (err error) {
 	defer errs.Catch(m.Store.Fail, &err)
 	if m.Store.IsClient() {
 		return m.Wrap(op, m.Store.sendRemoval(ctx, relay.Request{Map: m.Name, Type: m.identity().Type, All: true}))
+	}
+	if m.OnlyCopy {
+		return m.Clear(context.WithoutCancel(ctx))
 	}
 	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait) // for both waits together
 	defer cancel()

@@ -34,6 +34,18 @@ var onlyCopySpecs = []spec{
 			}
 		}
 	}},
+	{"an invalidation ignores a canceled context", func(t *testing.T, s *fixture) {
+		m := openOn[int](t, s, "n1", imdgo.OnlyCopy())
+		ok(t, m.SetMany(ctx, map[string]int{"a": 1, "b": 1}))
+		canceled, cancel := context.WithCancel(ctx)
+		cancel()
+		ok(t, m.Invalidate(canceled, "a"))
+		_, err := m.GetEntry(ctx, "a")
+		wantErr(t, err, imdgo.ErrNotFound)
+		ok(t, m.InvalidateAll(canceled))
+		_, err = m.GetEntry(ctx, "b")
+		wantErr(t, err, imdgo.ErrNotFound)
+	}},
 	{"a full map rejects new entries", func(t *testing.T, s *fixture) {
 		m := openOn[int](t, s, "n1", imdgo.OnlyCopy(), imdgo.MaxEntries(16))
 		var err error
@@ -57,6 +69,25 @@ var onlyCopySpecs = []spec{
 			wantErr(t, err, imdgo.ErrMapMismatch)
 		}
 	}},
+}
+
+func TestInvalidationOfAnOnlyCopyFailsInsteadOfStayingPending(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
+		n := s.Followers()[0]
+		m := openOn[int](t, s, n.Name, imdgo.OnlyCopy())
+		ok(t, m.Set(ctx, "k", 1))
+		s.Isolate(n.Name)
+		time.Sleep(8 * time.Second)
+		wantErr(t, m.Invalidate(ctx, "k"), imdgo.ErrNoLeader)
+		wantErr(t, m.InvalidateAll(ctx), imdgo.ErrNoLeader)
+		wantResults(t, result(pendingCount(n)), "0")
+		s.Heal()
+		s.WaitReady()
+		_, err := m.GetEntry(ctx, "k")
+		ok(t, err)
+	})
 }
 
 func TestOnlyCopyRejectsAPolicyThatEvicts(t *testing.T) {
