@@ -37,9 +37,12 @@ func shardIndex(routeHash uint64, n int) int {
 	return int(i)
 }
 
+// IsTooLarge reports whether the key cannot be stored.
+func (k Key) IsTooLarge() bool { return len(k.Encoded) > command.MaxKey }
+
 // Check returns ErrTooLarge if the key cannot be stored.
 func (k Key) Check() error {
-	if len(k.Encoded) > command.MaxKey {
+	if k.IsTooLarge() {
 		return fmt.Errorf("%w: key is %d bytes (max %d)", errs.ErrTooLarge, len(k.Encoded), command.MaxKey)
 	}
 	return nil

@@ -3,6 +3,7 @@ package kv
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -15,7 +16,7 @@ import (
 // a pending removal can be lost, or be widened to the whole map.
 
 // Invalidate makes reads on this node miss keys immediately, and queues their removal from the cluster. The
-// removal is retried, so it may be applied more than once.
+// removal is retried, so it may be applied more than once. Invalidate may modify keys.
 func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 	const op = "invalidating entries"
 	defer errs.Catch(m.Store.Fail, &err)
@@ -25,22 +26,39 @@ func (m *Map) Invalidate(ctx context.Context, keys []Key) (err error) {
 	if m.OnlyCopy {
 		return m.Delete(context.WithoutCancel(ctx), keys)
 	}
-	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait) // for both waits together
+	ctx, cancel := context.WithTimeout(ctx, invalidation.MaxWait) // for all waits together
 	defer cancel()
-	if err := cmp.Or(m.Store.Err(), m.checkRemoval(keys), m.confirmMismatch(ctx)); err != nil {
+	if err := cmp.Or(m.Store.Err(), m.confirmMismatch(ctx)); err != nil {
 		return m.Wrap(op, err)
 	}
+	keys = slices.DeleteFunc(keys, Key.IsTooLarge) // nothing is cached under them
+	var tickets []*invalidation.Ticket
+	for part := range slices.Chunk(keys, command.MaxElements) { // reads wait while the queue copies a part
+		ticket, err := m.queueKeys(part)
+		if err != nil {
+			return m.Wrap(op, err)
+		}
+		tickets = append(tickets, ticket)
+	}
+	for _, ticket := range tickets {
+		err = cmp.Or(err, m.awaitRemoval(ctx, ticket, m.IsReplicated()))
+	}
+	return m.Wrap(op, err)
+}
+
+// queueKeys hides keys on this node, and queues their removal. The caller must await the ticket.
+func (m *Map) queueKeys(keys []Key) (*invalidation.Ticket, error) {
 	routed := make([]invalidation.Key, len(keys))
 	for i, key := range keys {
 		routed[i] = invalidation.Key{Encoded: key.Encoded, Route: key.routeHash()}
 	}
 	ticket, err := m.Store.invalidations.AddKeys(m.identity(), routed)
 	if err != nil {
-		return m.Wrap(op, err)
+		return nil, err
 	}
 	m.forget(keys...)
 	m.Store.Counters.Invalidations.Add(uint64(len(keys)))
-	return m.Wrap(op, m.awaitRemoval(ctx, ticket, m.IsReplicated() && len(keys) > 0))
+	return ticket, nil
 }
 
 // InvalidateAll is like [Map.Invalidate], for all keys.
@@ -136,27 +154,4 @@ func (s *Store) awaitInvalidation(ctx context.Context, t *invalidation.Ticket,
 // identity returns the map as the queue of invalidations knows it.
 func (m *Map) identity() invalidation.Map {
 	return invalidation.Map{Name: m.Name, Type: m.router.metadataShard().Target.Type, Set: &m.Shared.pending}
-}
-
-// checkRemoval checks keys against the limits of Delete.
-func (m *Map) checkRemoval(keys []Key) error {
-	if err := CheckCount(len(keys)); err != nil {
-		return err
-	}
-	shards := m.router.current()
-	sizes := make([]int, len(shards))
-	for _, key := range keys {
-		if err := key.Check(); err != nil {
-			return err
-		}
-		if shards == nil {
-			continue
-		}
-		i := key.ShardIndex(len(shards))
-		sizes[i] += keySize(key.Encoded)
-		if sizes[i] > shards[i].Group.MaxOperation() {
-			return shards[i].tooLargeError(sizes[i])
-		}
-	}
-	return nil
 }

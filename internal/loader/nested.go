@@ -20,12 +20,22 @@ type scope struct {
 	depth   int     // the number of calls that have skipped the cache, up to this one
 	caller  *timing // nil unless the function runs for a request
 
-	// isPartitioned is true if the function loads for a partitioned map, or for a call that has itself skipped the
-	// cache. It is set when the scope is created. The calls within it then skip the cache too; see skipsCacheIn.
+	// isPartitioned is true if the function loads for a partitioned map, or for a call that has skipped the cache
+	// because of one. It is set when the scope is created. The calls within it skip the cache too; see skipsCacheIn.
 	isPartitioned bool
 	// hasReturned is true once the function has returned. callSource sets it. The function may have passed its context
 	// to a goroutine, whose later calls contribute nothing to the value, and so are not nested.
 	hasReturned atomic.Bool
+}
+
+// inner returns the scope of an uncached load within s, which may be nil.
+func (s *scope) inner(mapName string, isPartitioned bool) *scope {
+	inner := &scope{mapName: mapName, depth: 1, isPartitioned: isPartitioned}
+	if s != nil {
+		inner.depth += s.depth
+		inner.caller = s.caller
+	}
+	return inner
 }
 
 // scopeKey is the key under which the context of a load function holds its scope.
@@ -76,9 +86,9 @@ func (l *loader) skipsCacheIn(outer *scope) bool {
 // skipsCache is skipsCacheIn for the scope of ctx.
 func (l *loader) skipsCache(ctx context.Context) bool { return l.skipsCacheIn(l.group.scopeOf(ctx)) }
 
-// loadUncached serves a call that skips the cache. It calls the load function directly, because even a shared load may
-// have read cached values.
-func (j *job) loadUncached(ctx context.Context, outer *scope, keys []kv.Key, values sink) error {
+// loadUncached serves a call that skips the cache. It calls the load function directly, in scope s, because even a
+// shared load may have read cached values.
+func (j *job) loadUncached(ctx context.Context, s *scope, keys []kv.Key, values sink) error {
 	var distinct []string
 	indexes := make(map[string]int)
 	for i, key := range keys {
@@ -88,13 +98,12 @@ func (j *job) loadUncached(ctx context.Context, outer *scope, keys []kv.Key, val
 		}
 		indexes[key.Encoded] = i
 	}
-	if err := j.checkLoad(guard.Context(ctx), len(distinct)); err != nil || len(distinct) == 0 {
+	if err := j.checkLoad(guard.Context(ctx)); err != nil || len(distinct) == 0 {
 		return j.wrap(err)
 	}
-	if outer.depth == maxUncachedDepth {
+	if s.depth > maxUncachedDepth {
 		return j.wrap(errs.Invalidf("more than %d loads are nested; they may form a cycle", maxUncachedDepth))
 	}
-	s := &scope{mapName: j.Name, isPartitioned: true, depth: outer.depth + 1}
 	start := time.Now()
 	results, err := j.callSource(context.WithValue(ctx, scopeKey{j.group}, s), s, distinct)
 	j.Counters.Loads.Add(start, err)

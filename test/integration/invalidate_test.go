@@ -302,18 +302,41 @@ func TestDeadPartitionDelaysOnlyItsOwnKeys(t *testing.T) {
 	})
 }
 
-func TestInvalidateRejectsWhatDeleteRejects(t *testing.T) {
+func TestInvalidateTakesWhatDeleteRejects(t *testing.T) {
 	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, s *fixture, m [3]mapOf[int]) {
-		ok(t, m[0].Set(ctx, "k", 1))
-		wantErr(t, m[0].Invalidate(ctx, "k", strings.Repeat("k", 65<<10)), imdgo.ErrTooLarge)
-		wantErr(t, m[0].Invalidate(ctx, append(manyKeys("", 25_000), "k")...), imdgo.ErrTooLarge)
-		if !s.partitioned {
-			longKeys := manyKeys(strings.Repeat("k", 60<<10), 300)
-			wantErr(t, m[0].Invalidate(ctx, append(longKeys, "k")...), imdgo.ErrTooLarge)
+		for _, keys := range [][]string{
+			{strings.Repeat("k", 65<<10)}, manyKeys("", 25_000), manyKeys(strings.Repeat("k", 60<<10), 300),
+		} {
+			ok(t, m[0].SetMany(ctx, map[string]int{"first": 1, "last": 1, "other": 1}))
+			ok(t, m[0].Invalidate(ctx, slices.Concat([]string{"first"}, keys, []string{"last"})...))
+			eventually(t, "nothing is pending", func() bool { return pendingCount(s.Node("n1")) == 0 })
+			for key, want := range map[string]error{"first": imdgo.ErrNotFound, "last": imdgo.ErrNotFound, "other": nil} {
+				if _, err := m[1].GetEntry(ctx, key, imdgo.Linearizable); !errors.Is(err, want) {
+					t.Errorf("after invalidating %d keys, %q has the error %v, want %v", len(keys), key, err, want)
+				}
+			}
 		}
-		wantResults(t, result(pendingCount(s.Node("n1"))), "0", readEventual(m[0], "k"), "1 <nil>")
+	})
+}
 
+func TestPartsOfALargeInvalidationShareOneSecond(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := open[string, int](t, c.Leader().Cache, "m")
+		ok(t, m.Set(ctx, "last", 1))
+		c.Isolate(c.Leader().Name)
+		defer c.Heal()
+		wantFasterThan(t, time.Second, func() { ok(t, m.Invalidate(ctx, append(manyKeys("", 50_000), "last")...)) })
+		wantResults(t, result(m.Get("last")), "0 false")
+	})
+}
+
+func TestInvalidateRejectsAnotherType(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
 		// n2 opens a map that does not exist yet, and n1 then creates it as the other kind of map.
 		s.name = "of another type"
 		early := openOn[int](t, s, "n2")

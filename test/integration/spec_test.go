@@ -279,7 +279,8 @@ var errorSpecs = []spec{
 			}
 		}
 		wantErr(t, m.Set(ctx, "k", strings.Repeat("v", 1001)), imdgo.ErrTooLarge)
-		wantErrors(t, callAllMethods(ctx, m, strings.Repeat("k", 64<<10+1)), "GetEntry Clear", imdgo.ErrTooLarge)
+		wantErrors(t, callAllMethods(ctx, m, strings.Repeat("k", 64<<10+1)), "GetEntry GetOrLoad Clear",
+			imdgo.ErrTooLarge)
 		_, err := m.GetEntry(ctx, "k")
 		wantErr(t, err, imdgo.ErrNotFound)
 	}},
