@@ -215,3 +215,39 @@ func TestLateCallersShareOneRetry(t *testing.T) {
 		}
 	})
 }
+
+// A job with a long deadline starts a query just as the database begins to hang.
+func TestBackOffHasACeiling(t *testing.T) {
+	run(t, 1, func(f *fixture) {
+		m := f.replicated(0, "m")
+		job := f.startWithin(2*time.Minute, m, 1, returning(1, time.Hour))
+		for range 40 {
+			f.startWithin(time.Second, m, 1, returning(1, time.Hour)).wantErr(imdgo.ErrTimeout)
+		}
+		back := time.Now()
+		db := newDatabase(time.Millisecond)
+		for failed := true; failed; {
+			failed = f.startWithin(time.Second, m, 1, db.load).wait().err != nil
+		}
+		atMost(f, "time until a call succeeds", time.Since(back), 5*time.Second)
+		job.want(100)
+	})
+}
+
+func TestInvalidationEndsTheBackOff(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		const patience = 200 * time.Millisecond
+		maps := f.open()
+		for key, writer := range maps {
+			for range 4 {
+				f.startWithin(patience, maps[1], key, returning(1, time.Hour)).wantErr(imdgo.ErrTimeout)
+			}
+			db := newDatabase(time.Millisecond)
+			f.startWithin(patience, maps[1], key, db.load).wantErr(imdgo.ErrTimeout)
+			f.wantQueries(db, 0)
+
+			f.must(writer.Invalidate(bg, key))
+			f.startWithin(patience, maps[1], key, db.load).want(100)
+		}
+	})
+}

@@ -12,9 +12,14 @@ import (
 
 // This file decides which flight a caller waits for, and which result it receives.
 
-// immediateRetries is how many loads may start beside a running one before further ones back off. Each may only have
-// had a dead connection.
-const immediateRetries = 3
+const (
+	// immediateRetries is how many loads may start beside a running one before further ones back off. Each may only
+	// have had a dead connection.
+	immediateRetries = 3
+	// maxBackOff limits how long callers keep failing once the source is back. The first load can hang for minutes if
+	// its caller is patient.
+	maxBackOff = 5 * time.Second
+)
 
 // poll returns the waiters of r that have an answer, and those that must look their keys up again. If there are
 // neither, it starts one fetch for those that have no flight to rely on.
@@ -74,7 +79,7 @@ func (fl *flight) countRetry(now time.Time) {
 		return
 	}
 	g := fl.fetch.group
-	delay := now.Sub(fl.fetch.loadStart)
+	delay := min(now.Sub(fl.fetch.loadStart), maxBackOff)
 	fl.nextRetry = now.Add(delay)
 	panics.AfterFunc(g.kvStore.Fail, delay, func() {
 		g.mu.Lock()

@@ -7,8 +7,12 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// immediateRetries is how many queries of a key may start beside a running one before further ones back off.
-const immediateRetries = 3
+const (
+	// immediateRetries is how many queries of a key may start beside a running one before further ones back off.
+	immediateRetries = 3
+	// maxBackOff is the longest time between two of those.
+	maxBackOff = 5 * time.Second
+)
 
 // awaitedBackOff reports whether a load timed out while the retries of a key that it needs were backing off on its
 // node. A back-off counts only if it left the call less than half of minTimeout, and if no query of the key both
@@ -69,7 +73,7 @@ func backsOff(queries []query, ends []queryEnd, p period) bool {
 				latest = max(latest, q.from)
 			}
 		}
-		nextRetry := latest + (latest - first.from)
+		nextRetry := latest + min(latest-first.from, maxBackOff)
 		isRunning := first.from <= p.from && !hasEnded[first.from]
 		return isRunning && retries >= immediateRetries && nextRetry > p.from
 	})
