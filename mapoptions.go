@@ -27,7 +27,7 @@ import (
 // as during a deployment, the one that declared its value last wins while it is a member. The other options
 // apply only to calls through the returned map.
 //
-// If the options include several of type Consistency, or several of type MaxStaleness, the last one counts.
+// If an option is passed twice, the last one counts. Codecs add up instead, and a second TagsFunc is [ErrInvalid].
 type MapOption interface{ applyMap(*kv.MapOptions) error }
 
 // A WriteOption configures a single write. The only one is [TTL].
@@ -101,8 +101,9 @@ func (o ttlFunc) applyMap(s *kv.MapOptions) error {
 // Adding TagsFunc to a map hides its existing entries, sessions included. Changing the tags that f returns
 // needs a new [SchemaVersion], because existing entries keep theirs.
 //
-// f must be safe for concurrent use, and K and V must be the map's types. A write returns [ErrInvalid] for an
-// empty tag, and [ErrTooLarge] for more than 1,024 tags. GetOrLoad returns such a value without storing it.
+// A map takes one TagsFunc. f must be safe for concurrent use, and K and V must be the map's types. A write returns
+// [ErrInvalid] for an empty tag, and [ErrTooLarge] for more than 1,024 tags. GetOrLoad returns such a value without
+// storing it.
 func TagsFunc[K Key, V any](f func(K, V) []string) MapOption {
 	if f == nil {
 		return tagsFunc{}
@@ -113,6 +114,9 @@ func TagsFunc[K Key, V any](f func(K, V) []string) MapOption {
 type tagsFunc struct{ f any }
 
 func (o tagsFunc) applyMap(s *kv.MapOptions) error {
+	if s.TagsFunc != nil {
+		return errs.Invalidf("TagsFunc: passed twice: return all tags from one function")
+	}
 	s.TagsFunc = o.f
 	if o.f == nil {
 		return errs.Invalidf("TagsFunc: function is nil")

@@ -170,6 +170,14 @@ func TestFirstLoadOfNewPartitionsIsCheckedByTag(t *testing.T) {
 	}
 }
 
+// Invalidating the tags of the first would remove nothing.
+func TestSecondTagsFuncIsRejected(t *testing.T) {
+	t.Parallel()
+	tagged := imdgo.TagsFunc(func(key string, _ int) []string { return []string{key} })
+	_, err := imdgo.OpenMap[string, int](newSingleNode(t), "m", tagged, tagged)
+	wantErr(t, err, imdgo.ErrInvalid)
+}
+
 func TestInvalidTagsAreRejected(t *testing.T) {
 	t.Parallel()
 	tags := [][]string{{"a", ""}, {strings.Repeat("t", 64<<10+1)}, manyKeys("", 1025),
