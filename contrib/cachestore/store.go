@@ -1,6 +1,7 @@
 package cachestore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,23 +17,24 @@ import (
 const timeout = 2 * time.Second
 
 // A Store holds serialized values in a replicated map. It copies the bytes that it is given, and those that it returns
-// belong to the caller. A ttl of 0 means that the entry does not expire, and a negative one is [imdgo.ErrInvalid]. A
-// Store is safe for concurrent use.
+// belong to the caller. A ttl of 0 means the [imdgo.TTL] passed to [New], or else no expiry, and a negative one is
+// [imdgo.ErrInvalid]. A Store is safe for concurrent use.
 type Store struct {
 	cache  *imdgo.Cache
 	name   string
 	values *imdgo.Map[string, []byte]
 
-	evicts     bool // callers can reload any value
-	isOnlyCopy bool // callers can reload none
-	isCommand  bool // the cache is in client mode
+	defaultTTL imdgo.TTL // replaces a ttl of 0
+	evicts     bool      // callers can reload any value
+	isOnlyCopy bool      // callers can reload none
+	isCommand  bool      // the cache is in client mode
 }
 
 // New returns a Store for the map of the given name, which it opens with [imdgo.WaitForAll], SchemaVersion(1) and then
 // opts. Unless opts include [imdgo.OnlyCopy] or [imdgo.NoEviction], the store evicts entries when memory is short.
 //
-// Each write has its own ttl, so a default TTL has no effect, and [imdgo.MaxIdle] is [imdgo.ErrInvalid]. The other
-// errors are those of [imdgo.OpenMap].
+// An [imdgo.TTL] in opts applies to the writes whose ttl is 0. [imdgo.TTLFunc] and [imdgo.WithDefaultTTL] have no
+// effect, and [imdgo.MaxIdle] is [imdgo.ErrInvalid]. The other errors are those of [imdgo.OpenMap].
 func New(cache *imdgo.Cache, name string, opts ...imdgo.MapOption) (*Store, error) {
 	if slices.ContainsFunc(opts, isMaxIdle) {
 		return nil, fmt.Errorf("opening map %q: %w: MaxIdle cannot be combined with the ttl of a store's writes",
@@ -47,11 +49,25 @@ func New(cache *imdgo.Cache, name string, opts ...imdgo.MapOption) (*Store, erro
 		cache:      cache,
 		name:       name,
 		values:     values,
+		defaultTTL: lastTTL(opts),
 		evicts:     !slices.ContainsFunc(opts, forbidsEviction),
 		isOnlyCopy: slices.Contains(opts, imdgo.OnlyCopy()),
 		isCommand:  errors.Is(cache.Readable(), errors.ErrUnsupported),
 	}, nil
 }
+
+// lastTTL returns the last TTL among opts, or 0.
+func lastTTL(opts []imdgo.MapOption) imdgo.TTL {
+	for _, opt := range slices.Backward(opts) {
+		if ttl, ok := opt.(imdgo.TTL); ok {
+			return ttl
+		}
+	}
+	return 0
+}
+
+// ttlOption returns the option of a write with the given ttl.
+func (s *Store) ttlOption(ttl time.Duration) imdgo.TTL { return cmp.Or(imdgo.TTL(ttl), s.defaultTTL) }
 
 func isMaxIdle(opt imdgo.MapOption) bool {
 	_, ok := opt.(imdgo.MaxIdle)
@@ -114,7 +130,7 @@ func (s *Store) isMissing(key string) bool {
 func (s *Store) Set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
 	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
-	err := s.values.Set(ctx, key, value, imdgo.TTL(ttl))
+	err := s.values.Set(ctx, key, value, s.ttlOption(ttl))
 	if err == nil || !s.evicts || errors.Is(err, imdgo.ErrInvalid) {
 		return err
 	}
@@ -129,7 +145,7 @@ func (s *Store) Set(ctx context.Context, key string, value []byte, ttl time.Dura
 func (s *Store) SetIfAbsent(ctx context.Context, key string, value []byte, ttl time.Duration) (bool, error) {
 	ctx, cancel := s.writeContext(ctx)
 	defer cancel()
-	_, stored, err := s.values.SetIfAbsent(ctx, key, value, imdgo.TTL(ttl))
+	_, stored, err := s.values.SetIfAbsent(ctx, key, value, s.ttlOption(ttl))
 	return stored, err
 }
 
@@ -152,7 +168,7 @@ func (s *Store) Increment(ctx context.Context, key string, delta int64, ttl time
 			return nil, fmt.Errorf("incrementing entry in map %q: %w", s.name, err)
 		}
 		return strconv.AppendInt(nil, sum, 10), nil
-	}, imdgo.TTL(ttl))
+	}, s.ttlOption(ttl))
 	if err != nil {
 		return 0, err
 	}
@@ -214,7 +230,7 @@ func (s *Store) Clear(ctx context.Context) error {
 // keeps working without the cluster; see [imdgo.Map.GetOrLoad]. With [imdgo.OnlyCopy], it returns [imdgo.ErrInvalid].
 func (s *Store) GetOrLoad(ctx context.Context, key string, ttl time.Duration,
 	load func(ctx context.Context, key string) ([]byte, error)) ([]byte, error) {
-	return s.values.GetOrLoad(ctx, key, load, imdgo.TTL(ttl))
+	return s.values.GetOrLoad(ctx, key, load, s.ttlOption(ttl))
 }
 
 // Invalidate replaces Delete for the keys of [Store.GetOrLoad]. During an outage, an instance returns nil, and retries
@@ -222,7 +238,7 @@ func (s *Store) GetOrLoad(ctx context.Context, key string, ttl time.Duration,
 // Invalidate is [Store.Delete].
 func (s *Store) Invalidate(ctx context.Context, keys ...string) error {
 	if s.isOnlyCopy {
-		return s.Delete(ctx, keys...)
+		return s.Delete(ctx, keys...) // the map would do the same, but without the store's time limit
 	}
 	ctx, cancel := s.writeContext(ctx)
 	defer cancel()

@@ -54,6 +54,27 @@ func TestEntriesExpireUnlessTheTTLIsZero(t *testing.T) {
 	})
 }
 
+func TestTTLOptionReplacesATTLOfZero(t *testing.T) {
+	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
+		ctx := t.Context()
+		store := open(t, c.Leader(), imdgo.TTL(time.Hour), imdgo.TTL(time.Second))
+		ok(t, store.Set(ctx, "own", []byte("v"), time.Minute))
+		ok(t, store.Set(ctx, "set", nil, 0))
+		_, err := store.SetIfAbsent(ctx, "claimed", nil, 0)
+		ok(t, err)
+		_, err = store.Increment(ctx, "counted", 1, 0)
+		ok(t, err)
+		_, err = store.GetOrLoad(ctx, "loaded", 0, func(context.Context, string) ([]byte, error) { return nil, nil })
+		ok(t, err)
+		wantValue(t, store, "set", "")
+		time.Sleep(time.Second + time.Millisecond)
+		for _, key := range []string{"set", "claimed", "counted", "loaded"} {
+			wantError(t, store, key, imdgo.ErrNotFound)
+		}
+		wantValue(t, store, "own", "v")
+	})
+}
+
 func TestCallersOwnTheirBytes(t *testing.T) {
 	forEachTopology(t, func(t *testing.T, store, _ *Store) {
 		written := []byte("v")
