@@ -35,7 +35,7 @@ const (
 	maxClients = 1000
 )
 
-var roleNames = []string{reader: "read", writer: "write", administrator: "admin"}
+var roleNames = []string{scraper: "metrics", reader: "read", writer: "write", administrator: "admin"}
 
 // authorize returns the client's identity and role, or an error if it lacks the required role.
 func (h *handler) authorize(r *http.Request, required role) (actor string, granted role, err error) {
@@ -192,8 +192,8 @@ func readTokens(path string) (tokens []token, err error) {
 		name, secret, _ := strings.Cut(line, ":")
 		granted := role(slices.Index(roleNames, strings.TrimSpace(name)))
 		secret = strings.TrimSpace(secret)
-		if granted < reader || len(secret) < minTokenLength {
-			return nil, fmt.Errorf("%s, line %d: want role:token, where role is read, write or admin, "+
+		if granted < scraper || len(secret) < minTokenLength {
+			return nil, fmt.Errorf("%s, line %d: want role:token, where role is metrics, read, write or admin, "+
 				"and token has at least %d characters", path, n, minTokenLength)
 		}
 		tokens = append(tokens, token{sha256.Sum256([]byte(secret)), granted})

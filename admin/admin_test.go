@@ -456,6 +456,21 @@ func TestWithoutAuthHasNoEffectBesideTokens(t *testing.T) {
 	}
 }
 
+// A session's key is its cookie, so whoever has the monitoring system's token must not list keys.
+func TestMetricsRoleReadsNothingElse(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "tokens")
+	writeTokens(t, file, "metrics:scraper-token-01")
+	c := newClient(t, Handler(newShop(t), WithTokenFile(file)))
+	asScraper := c.with("Authorization", "Bearer scraper-token-01")
+	asScraper.do("GET /metrics", "", 200)
+	asScraper.do("GET /v1/maps/products/entries", "", 403)
+	for _, rt := range c.Handler.(*handler).routes() {
+		if strings.Contains(rt.pattern, "/v1/") && rt.role <= scraper {
+			t.Errorf("the role metrics may call %s", rt.pattern)
+		}
+	}
+}
+
 func TestTokenRoles(t *testing.T) {
 	testtier.Standard(t)
 	file := filepath.Join(t.TempDir(), "tokens")

@@ -73,7 +73,8 @@ func HideValues() Option { return func(o *options) { o.hideValues = true } }
 // Each line of the file has the form role:token; lines that start with # are comments. A token must
 // be at least 15 characters long, such as the output of "openssl rand -hex 16". The roles are:
 //
-//   - read, which cannot modify anything;
+//   - metrics, which can only read /metrics;
+//   - read, which cannot modify anything, but sees all keys, and so the tokens of sessions;
 //   - write, which can also modify entries and invalidate tags;
 //   - admin, which can also manage maps and members.
 //
@@ -230,6 +231,7 @@ type role int
 
 const (
 	anonymous role = iota
+	scraper
 	reader
 	writer
 	administrator
