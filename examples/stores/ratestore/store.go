@@ -10,6 +10,7 @@ package ratestore
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"time"
 
@@ -21,7 +22,7 @@ import (
 
 // Store implements [limiter.Store]. While the cluster has no quorum, its methods return errors.
 type Store struct {
-	counters *imdgo.Map[string, int64]
+	counters *imdgo.Map[[sha256.Size]byte, int64]
 }
 
 var _ limiter.Store = (*Store)(nil)
@@ -31,7 +32,7 @@ var _ limiter.Store = (*Store)(nil)
 // Counters are never evicted, so a flood of new keys cannot reset existing limits. Once the map
 // holds maxKeys counters, requests for new keys fail with [imdgo.ErrFull].
 func New(cache *imdgo.Cache, name string, maxKeys int) (*Store, error) {
-	counters, err := imdgo.OpenMap[string, int64](cache, name,
+	counters, err := imdgo.OpenMap[[sha256.Size]byte, int64](cache, name,
 		imdgo.SchemaVersion(1), imdgo.NoEviction, imdgo.MaxEntries(maxKeys))
 	if err != nil {
 		return nil, err
@@ -48,18 +49,18 @@ func (s *Store) Get(ctx context.Context, key string, rate limiter.Rate) (limiter
 // fixed: it starts with the key's first request, and later increments do not extend the counter's
 // TTL. A canceled request is counted too, or a client could evade the limit by half-closing its connection.
 func (s *Store) Increment(ctx context.Context, key string, n int64, rate limiter.Rate) (limiter.Context, error) {
-	count, err := s.counters.Increment(context.WithoutCancel(ctx), key, n, imdgo.TTL(rate.Period))
+	count, err := s.counters.Increment(context.WithoutCancel(ctx), hash(key), n, imdgo.TTL(rate.Period))
 	if err != nil {
 		return limiter.Context{}, err
 	}
-	left, _ := s.counters.TTL(key) // 0 if the window has just expired
+	left, _ := s.counters.TTL(hash(key)) // 0 if the window has just expired
 	return state(rate, count, time.Now().Add(left)), nil
 }
 
 // Peek returns the state of key's limit without counting a request. The read is linearizable, so it
 // reflects the requests counted by all instances.
 func (s *Store) Peek(ctx context.Context, key string, rate limiter.Rate) (limiter.Context, error) {
-	counter, err := s.counters.GetEntry(ctx, key, imdgo.Linearizable)
+	counter, err := s.counters.GetEntry(ctx, hash(key), imdgo.Linearizable)
 	if errors.Is(err, imdgo.ErrNotFound) {
 		return state(rate, 0, time.Now().Add(rate.Period)), nil
 	} else if err != nil {
@@ -70,11 +71,14 @@ func (s *Store) Peek(ctx context.Context, key string, rate limiter.Rate) (limite
 
 // Reset deletes the counter for key.
 func (s *Store) Reset(ctx context.Context, key string, rate limiter.Rate) (limiter.Context, error) {
-	if err := s.counters.Delete(context.WithoutCancel(ctx), key); err != nil {
+	if err := s.counters.Delete(context.WithoutCancel(ctx), hash(key)); err != nil {
 		return limiter.Context{}, err
 	}
 	return state(rate, 0, time.Now().Add(rate.Period)), nil
 }
+
+// hash gives all keys the same size. A client may choose its key, and long ones would fill the cache.
+func hash(key string) [sha256.Size]byte { return sha256.Sum256([]byte(key)) }
 
 func state(rate limiter.Rate, count int64, end time.Time) limiter.Context {
 	return common.GetContextFromState(time.Now(), rate, end, count)

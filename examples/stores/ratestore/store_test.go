@@ -119,3 +119,20 @@ func TestCanceledRequestIsCounted(t *testing.T) {
 		}
 	})
 }
+
+// Stored as they are, ten of these keys would fill the cache.
+func TestLongKeysTakeNoMoreMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cache := imdgotest.NewCluster(t, 1, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(1<<20))).Leader().Cache
+		store, err := New(cache, "requests", 100)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := range 100 {
+			key := fmt.Sprintf("%60000d", i)
+			if _, err := store.Get(t.Context(), key, limiter.Rate{Period: time.Minute, Limit: 1}); err != nil {
+				t.Fatalf("key %d: %v", i, err)
+			}
+		}
+	})
+}
