@@ -34,7 +34,8 @@ type sessions struct {
 
 func newSessions(cache *imdgo.Cache) (*sessions, error) {
 	// With OnlyCopy, sessions are never evicted, and survive a release that adds or removes fields of Session.
-	// A miss is confirmed, so a login on another instance counts immediately.
+	// A miss is confirmed, so a login on another instance counts immediately. A hit is not, so another instance can
+	// find a session just after its logout. With OpenMap, it cannot.
 	byToken, err := imdgo.OpenPartitionedMap[string, Session](cache, "sessions",
 		imdgo.OnlyCopy(), imdgo.MaxBytes(maxBytes), imdgo.MaxIdle(lifetime))
 	return &sessions{byToken}, err
@@ -67,7 +68,7 @@ func (s *sessions) buy(ctx context.Context, token, item string) (Session, error)
 	})
 }
 
-// logOut deletes a session on all instances, even if the client has disconnected.
+// logOut deletes a session, even if the client has disconnected.
 func (s *sessions) logOut(ctx context.Context, token string) error {
 	return s.byToken.Delete(context.WithoutCancel(ctx), token)
 }
