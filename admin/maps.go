@@ -43,6 +43,7 @@ func (h *handler) maps(w http.ResponseWriter, _ *request) error {
 			KeyType:       m.Keys,
 			ValueEncoding: m.Values,
 			Partitioned:   m.Partitioned,
+			Invalidation:  m.Invalidation,
 			Entries:       m.Entries,
 			Bytes:         m.Bytes,
 			TTL:           m.TTL.Milliseconds(),

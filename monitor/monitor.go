@@ -73,6 +73,9 @@ type Map struct {
 	Values string
 	// Partitioned reports whether the map is partitioned, as opposed to replicated on every node.
 	Partitioned bool
+	// Invalidation reports whether the map is an invalidation map. Its entries are then the tracking entries of all
+	// nodes, one for each value that a node holds, and MaxEntries is not reported.
+	Invalidation bool
 	// Entries and Bytes are the number of entries and their total size. An expired entry counts
 	// until it is removed from memory.
 	Entries int

@@ -174,6 +174,7 @@ export function mapTable(selected) {
             'td.named',
             h('a', { href: link('maps', { map: mapKey(m.name), sort: state.q.sort }) }, h('b', mapTitle(m.name))),
             m.partitioned && h('span.faint', ' partitioned'),
+            m.invalidation && h('span.faint', ' invalidation'),
           ),
           h('td.num', { 'data-label': 'Entries' }, int(m.entries)),
           h('td.num.nowrap', { 'data-label': 'Size' }, bytes(m.bytes)),

@@ -78,7 +78,7 @@ function detail(m) {
       'div.bar',
       h('a.button.quiet.back', { href: link('maps') }, '‹ Maps'),
       h('h2', mapTitle(m.name)),
-      h('span.dim', `keys: ${m.key_type}, values: ${m.value_encoding}`),
+      h('span.dim', `keys: ${m.key_type}, values: ${m.invalidation ? 'in each process' : m.value_encoding}`),
       h('a.button.right', { href: link('entries', { map: mapKey(m.name) }) }, 'Show entries'),
     ),
     h(

@@ -146,6 +146,9 @@ func printMaps(to printer, all []openapi.Map) {
 				if m.Partitioned {
 					name += " (partitioned)"
 				}
+				if m.Invalidation {
+					name += " (invalidation)"
+				}
 				if reads := m.Hits + m.Misses; reads > 0 {
 					ratio = fmt.Sprintf("%.1f %%", 100*float64(m.Hits)/float64(reads))
 				}

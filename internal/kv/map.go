@@ -291,10 +291,13 @@ func (m *Map) checkType() error { return m.router.metadataShard().checkType() }
 // mismatchError returns the error for a map that exists with another type.
 func mismatchError(known, want command.MapType) error {
 	switch {
+	case known.IsInvalidation() && !want.IsInvalidation():
+		return fmt.Errorf("%w: map is an invalidation map; open it with OpenInvalidationMap, or use another name",
+			errs.ErrMapMismatch)
 	case known.IsPartitioned() && !want.IsPartitioned():
 		return fmt.Errorf("%w: map is partitioned; open it with OpenPartitionedMap, or use another name",
 			errs.ErrMapMismatch)
-	case !known.IsPartitioned() && want.IsPartitioned():
+	case !known.IsPartitioned() && want.IsPartitioned(), !known.IsInvalidation() && want.IsInvalidation():
 		return fmt.Errorf("%w: map is replicated; open it with OpenMap, or use another name", errs.ErrMapMismatch)
 	}
 	kindOf := func(t command.MapType) value.KeyKind { return value.KeyKind(t.EntryType().KeyKind()) }

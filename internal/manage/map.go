@@ -65,10 +65,10 @@ func (m *Manager) Map(name string) (opened *Map, err error) {
 	if err != nil {
 		return nil, errs.Wrap("opening", name, err)
 	}
-	keys := existing.Target.Type.KeyKind()
+	keys := group.EntryKeyKind(existing.Target.Type)
 	values := existing.Target.Format.Encoding()
 	typed := kv.NewTyped[string, []byte](existing)
-	return &Map{existing, &typed, value.KeyKind(keys), value.Encoding(values)}, nil
+	return &Map{existing, &typed, keys, value.Encoding(values)}, nil
 }
 
 // IsRaw reports whether m writes strings or bytes, which are stored unchanged.

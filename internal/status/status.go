@@ -271,18 +271,19 @@ func (s *Status) Maps() []monitor.Map {
 		}
 		sum := view.Maps[m.Name]
 		info := monitor.Map{
-			Name:        m.Name,
-			Keys:        value.KeyKind(m.Type.EntryType().KeyKind()).String(),
-			Values:      s.store.EncodingOf(m.Name, m.Encoding).String(),
-			Partitioned: m.Type.IsPartitioned(),
-			Entries:     m.Entries,
-			Bytes:       m.Bytes,
-			TTL:         time.Duration(m.TTL),
-			MaxEntries:  int(min(m.MaxEntries, math.MaxInt)), // may overflow int if a 64-bit node set it
-			MaxBytes:    m.MaxBytes,
-			Policy:      registry.PolicyName(m.Policy),
-			Evictions:   m.Evicted,
-			Expirations: m.Expired,
+			Name:         m.Name,
+			Keys:         value.KeyKind(m.Type.EntryType().KeyKind()).String(),
+			Values:       s.store.EncodingOf(m.Name, m.Encoding).String(),
+			Partitioned:  m.Type.IsPartitioned(),
+			Invalidation: m.Type.IsInvalidation(),
+			Entries:      m.Entries,
+			Bytes:        m.Bytes,
+			TTL:          time.Duration(m.TTL),
+			MaxEntries:   int(min(m.MaxEntries, math.MaxInt)), // may overflow int if a 64-bit node set it
+			MaxBytes:     m.MaxBytes,
+			Policy:       registry.PolicyName(m.Policy),
+			Evictions:    m.Evicted,
+			Expirations:  m.Expired,
 		}
 		if info.Partitioned {
 			info.Entries = sum.Entries

@@ -121,6 +121,7 @@ type Map struct {
 	KeyType       string `json:"key_type"`
 	ValueEncoding string `json:"value_encoding"`
 	Partitioned   bool   `json:"partitioned"`
+	Invalidation  bool   `json:"invalidation"`
 	Entries       int    `json:"entries"`
 	Bytes         int64  `json:"bytes"`
 	TTL           int64  `json:"ttl_ms"`

@@ -137,6 +137,14 @@ const (
 	entryOverhead = 104
 )
 
+// EntryKeyKind returns how the keys of the entries in a map of type t are encoded.
+func EntryKeyKind(t command.MapType) value.KeyKind {
+	if t.IsInvalidation() {
+		return value.String
+	}
+	return value.KeyKind(t.KeyKind())
+}
+
 // Page returns a page of entries from the local state. If the state was reset since the cursor was
 // issued, the scan restarts at the first entry. ok is false if the state was reset during the call.
 func (g *Group) Page(t *fsm.Table, kind command.MapType, req PageRequest) (p Page, ok bool) {
@@ -144,14 +152,14 @@ func (g *Group) Page(t *fsm.Table, kind command.MapType, req PageRequest) (p Pag
 	if req.From.Resets != p.Next.Resets {
 		req.From.After = 0
 	}
-	keys := kind.KeyKind()
+	keys := EntryKeyKind(kind)
 	size := 0
 	p.Next.After, p.More = t.Page(kind, req.From.After, func(e *store.Entry, v *store.Value) bool {
 		if size > maxPageBytes || len(p.Entries) >= req.Limit {
 			return false
 		}
 		size++ // count skipped entries too, so the scan ends even if no key matches
-		matches := req.Prefix == "" || strings.HasPrefix(value.KeyText(value.KeyKind(keys), e.Key()), req.Prefix)
+		matches := req.Prefix == "" || strings.HasPrefix(value.KeyText(keys, e.Key()), req.Prefix)
 		if matches && !g.Expired(v.Expiry()) {
 			p.Entries = append(p.Entries, EntryOf(e, v))
 			size += entryOverhead + len(e.Key()) + len(v.Bytes()) + len(v.Tags())
