@@ -46,12 +46,6 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 	if err := CheckName(name); err != nil {
 		return Map{}, err
 	}
-	if schema.keyErr != nil {
-		return Map{}, errs.Invalidf("%w", schema.keyErr)
-	}
-	if opts.Err != nil {
-		return Map{}, opts.Err
-	}
 	schema, err := schema.apply(opts)
 	if err != nil {
 		return Map{}, err

@@ -39,13 +39,27 @@ type Schema struct {
 	tagsFuncType    reflect.Type
 }
 
-// apply returns s with the map's options applied.
-func (s Schema) apply(opts MapOptions) (Schema, error) {
+// Check returns an error if the key type is not supported, or the options are invalid or have other types.
+func (s Schema) Check(opts MapOptions) error {
+	if s.keyErr != nil {
+		return errs.Invalidf("%w", s.keyErr)
+	}
+	if opts.Err != nil {
+		return opts.Err
+	}
 	if t := reflect.TypeOf(opts.TTLFunc); t != nil && t != s.ttlFuncType {
-		return s, errs.Invalidf("TTLFunc has type %s, want %s", t, s.ttlFuncType)
+		return errs.Invalidf("TTLFunc has type %s, want %s", t, s.ttlFuncType)
 	}
 	if t := reflect.TypeOf(opts.TagsFunc); t != nil && t != s.tagsFuncType {
-		return s, errs.Invalidf("TagsFunc has type %s, want %s", t, s.tagsFuncType)
+		return errs.Invalidf("TagsFunc has type %s, want %s", t, s.tagsFuncType)
+	}
+	return nil
+}
+
+// apply returns s with the map's options applied.
+func (s Schema) apply(opts MapOptions) (Schema, error) {
+	if err := s.Check(opts); err != nil {
+		return s, err
 	}
 	s.ttlFunc = opts.TTLFunc
 	s.tagsFunc = opts.TagsFunc
