@@ -245,6 +245,7 @@ func (m MaxEntries) applyMap(s *kv.MapOptions) error {
 	if m < 1 {
 		return errs.Invalidf("MaxEntries(%d): must be at least 1", int(m))
 	}
+	s.MaxEntries = int(m)
 	limit := uint64(m)
 	if m == math.MaxInt {
 		limit = math.MaxInt64 // no limit, even if an int has 32 bits

@@ -136,6 +136,24 @@ func (s *Store) InvalidateTags(ctx context.Context, names []string) (applied boo
 	return applied, errs.Wrap(op, "", err)
 }
 
+// budgetPerKeyTag keeps the tags of [Map.InvalidateKeyTags] within a quarter of [pendingMemory.Limit]. Each takes up
+// to 16 bytes.
+const budgetPerKeyTag = 4 * 64 * 16
+
+// InvalidateKeyTags is [Store.InvalidateTags] for tags that only entries of m carry. If too many tags are pending, it
+// invalidates all of m instead. The queue would otherwise overflow, and remove the tagged entries of all maps.
+func (m *Map) InvalidateKeyTags(ctx context.Context, tags []string) error {
+	s := m.Store
+	running := s.numKeyTags.Add(int64(len(tags)))
+	defer s.numKeyTags.Add(-int64(len(tags)))
+	mayOverflow := !s.IsClient() && running+s.invalidations.Tags().Len() > s.node.MemoryBudget()/budgetPerKeyTag
+	if mayOverflow && len(tags) > 0 {
+		return m.InvalidateAll(ctx)
+	}
+	_, err := s.InvalidateTags(ctx, tags)
+	return m.Wrap("invalidating entries", cmp.Or(err, m.checkType()))
+}
+
 // awaitInvalidation waits until this node has applied the ticket's removals, and reports whether it has. If everywhere
 // is set, it then waits for the other members' replicated maps, even if a partition is unavailable.
 func (s *Store) awaitInvalidation(ctx context.Context, t *invalidation.Ticket,

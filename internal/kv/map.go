@@ -65,7 +65,7 @@ func newMap(s *Store, name string, schema Schema, opts MapOptions) (Map, error) 
 		Store: s,
 		Name:  name,
 		Target: command.Target{
-			Type:     command.NewMapType(uint64(schema.keyKind)),
+			Type:     command.NewMapType(uint64(schema.keyKind)) | schema.flags,
 			Format:   schema.format(),
 			Name:     name,
 			Declared: len(opts.Declare) > 0,

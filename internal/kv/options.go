@@ -26,6 +26,7 @@ type MapOptions struct {
 	WaitForAll    bool
 	OnlyCopy      bool
 
+	MaxEntries          int   // the last MaxEntries, or 0
 	MaxBytes            int64 // the last MaxBytes, or 0
 	NoEviction          bool  // the last policy is NoEviction
 	NamesEvictingPolicy bool  // some option is a policy that evicts, even if a later one overrides it

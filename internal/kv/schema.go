@@ -18,6 +18,7 @@ import (
 
 // Schema describes the Go types that a map was opened with. See [SchemaOf].
 type Schema struct {
+	KeyType   reflect.Type
 	ValueType reflect.Type
 	Plan      *value.Plan // set by apply, because it depends on the map's codecs
 
@@ -29,6 +30,7 @@ type Schema struct {
 	CopyOnRead bool // no two callers get the same decoded value
 
 	keyKind         value.KeyKind
+	flags           command.MapType
 	keyCodec        any   // a value.KeyCodec
 	keyErr          error // set if the key type is not supported
 	hasPartitionKey bool
@@ -37,6 +39,16 @@ type Schema struct {
 	ttlFuncType     reflect.Type
 	tagsFunc        any // the map's TagsFunc, of type tagsFuncType; nil if it has none
 	tagsFuncType    reflect.Type
+}
+
+// KeyKind returns how the keys are encoded.
+func (s Schema) KeyKind() value.KeyKind { return s.keyKind }
+
+// Tracking returns s as the schema of the tracking entries for an invalidation map with the schema tracked.
+func (s Schema) Tracking(tracked Schema) Schema {
+	s.keyKind = tracked.keyKind // so that the cluster rejects another key type, whose tags would differ
+	s.flags = command.InvalidationFlag
+	return s
 }
 
 // Check returns an error if the key type is not supported, or the options are invalid or have other types.

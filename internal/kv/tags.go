@@ -7,8 +7,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
-// maxTagLength is the maximum length of a tag, in bytes. Any key can serve as a tag.
-const maxTagLength = command.MaxKey
+// MaxTagLength is the maximum length of a tag, in bytes. Any key can serve as a tag.
+const MaxTagLength = command.MaxKey
 
 // encodeTags encodes the tags of an entry, and checks them.
 func encodeTags(names []string) (command.Tags, error) {
@@ -27,8 +27,8 @@ func checkTagNames(names []string) error {
 		if name == "" {
 			return errs.Invalidf("tag is empty")
 		}
-		if len(name) > maxTagLength {
-			return fmt.Errorf("%w: tag is %d bytes (max %d)", errs.ErrTooLarge, len(name), maxTagLength)
+		if len(name) > MaxTagLength {
+			return fmt.Errorf("%w: tag is %d bytes (max %d)", errs.ErrTooLarge, len(name), MaxTagLength)
 		}
 	}
 	return nil

@@ -24,8 +24,8 @@ type partitionKeyer interface{ PartitionKey() string }
 func SchemaOf[K value.Key, V any]() Schema {
 	keys, keyErr := value.NewKeyCodec[K]()
 	_, keyed := any(*new(K)).(partitionKeyer)
-	return Schema{ValueType: reflect.TypeFor[V](), keyKind: keys.Kind(), hasPartitionKey: keyed,
-		keyCodec: keys, keyErr: keyErr,
+	return Schema{KeyType: reflect.TypeFor[K](), ValueType: reflect.TypeFor[V](), keyKind: keys.Kind(),
+		hasPartitionKey: keyed, keyCodec: keys, keyErr: keyErr,
 		ttlFuncType:  reflect.TypeFor[func(K, V) time.Duration](),
 		tagsFuncType: reflect.TypeFor[func(K, V) []string]()}
 }

@@ -29,6 +29,9 @@ type Group struct {
 	sequence         atomic.Uint64 // a logical clock that orders requests, loads and invalidations of tags
 	lastRevalidation atomic.Int64  // the uptime in seconds; the cluster time may be unknown
 
+	trackersMu sync.Mutex          // guards trackers; held while a map is being opened
+	trackers   map[string]*Tracker // by map name
+
 	mu            sync.Mutex              // guards the fields below, and parts of other types
 	keys          map[local.Key]*keyState // the keys that have flights, waiters or pauses
 	pendingStores map[local.Key]*batch    // the keys whose values are being stored
@@ -38,7 +41,8 @@ type Group struct {
 // NewGroup returns the group of a store that has been started with the node n.
 func NewGroup(s *kv.Store, n *node.Node) *Group {
 	g := &Group{kvStore: s, node: n, local: local.New(s, n, n.MetadataState().Local), started: n.Now(),
-		keys: make(map[local.Key]*keyState), pendingStores: make(map[local.Key]*batch)}
+		keys: make(map[local.Key]*keyState), pendingStores: make(map[local.Key]*batch),
+		trackers: make(map[string]*Tracker)}
 	s.Observer = g
 	return g
 }

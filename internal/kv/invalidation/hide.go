@@ -24,6 +24,14 @@ type Set struct {
 // IsActive reports whether anything is pending. It is a single atomic load, with which most reads skip [Queue.Hides].
 func (s *Set) IsActive() bool { return s.holders.Load() != 0 }
 
+// Len returns the approximate number of pending keys or tags, including repeats.
+func (s *Set) Len() (n int64) {
+	for i := range s.buckets {
+		n += int64(s.buckets[i].Load())
+	}
+	return n
+}
+
 func (s *Set) bucket(hash uint64) *atomic.Int32   { return &s.buckets[hash%uint64(len(s.buckets))] }
 func (s *Set) keyBucket(key string) *atomic.Int32 { return s.bucket(xxhash.Sum64String(key)) }
 

@@ -1,0 +1,270 @@
+package loader
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv"
+)
+
+// This file implements an invalidation map, whose values never leave their node.
+//
+// Suppose that node A compiles template 7. It keeps the template in a slot, and caches a small tracking entry for it
+// in a replicated map, under a key that only this slot uses. The entry carries the tag of template 7, as do those of
+// nodes B and C. When B invalidates that tag, all three entries go, and a value is valid only while its entry is. So
+// whatever keeps a Map from serving a stale entry, after a crash or during a load, also covers these values.
+
+const (
+	// defaultMaxValues is the default MaxEntries of an invalidation map.
+	defaultMaxValues = 1000
+	// sweepInterval is how often a node releases the values whose tracking entries are gone.
+	sweepInterval = 10 * time.Second
+)
+
+// A trackingEntry stands for one loaded value.
+type trackingEntry struct {
+	Load uint64 // the number of the load; see Tracker.loads
+
+	// The map's TagsFunc and TTLFunc read these fields.
+	Tags []string      `msgpack:"-"`
+	TTL  time.Duration `msgpack:"-"`
+}
+
+// Tracked is what the load function of an invalidation map returns.
+type Tracked struct {
+	Value any
+	Tags  []string      // from the map's TagsFunc
+	TTL   time.Duration // from its TTLFunc
+}
+
+// A Tracker holds this node's values of an invalidation map. Its methods take encoded keys.
+type Tracker struct {
+	Options kv.MapOptions // with which the map was first opened
+
+	schema  kv.Schema // of the user's keys and values
+	entries Typed[string, trackingEntry]
+	slots   *slotTable
+	loads   atomic.Uint64 // numbers the loads as they start
+	warned  atomic.Bool   // the default limit has been logged
+}
+
+// OpenTracker returns the tracker of the named map, which it creates if this node has none yet.
+func (g *Group) OpenTracker(name string, schema kv.Schema, opts kv.MapOptions) (*Tracker, error) {
+	const op = "opening"
+	if err := schema.Check(opts); err != nil {
+		return nil, errs.Wrap(op, name, err)
+	}
+	t, err := g.findOrCreateTracker(name, schema, opts)
+	if err != nil {
+		return nil, err
+	}
+	if t.schema.KeyType != schema.KeyType || t.schema.ValueType != schema.ValueType {
+		return nil, errs.Wrap(op, name, fmt.Errorf("%w: map is already open with keys of type %s and values of type %s",
+			errs.ErrMapMismatch, t.schema.KeyType, t.schema.ValueType))
+	}
+	return t, nil
+}
+
+func (g *Group) findOrCreateTracker(name string, schema kv.Schema, opts kv.MapOptions) (*Tracker, error) {
+	g.trackersMu.Lock()
+	defer g.trackersMu.Unlock()
+	if t := g.trackers[name]; t != nil {
+		return t, nil
+	}
+	entrySchema := kv.SchemaOf[string, trackingEntry]().Tracking(schema)
+	m, err := kv.OpenReplicated(g.kvStore, name, entrySchema, entryOptions(opts))
+	if err != nil {
+		return nil, err
+	}
+	t := &Tracker{Options: opts, schema: schema, entries: New[string, trackingEntry](&m.Map, g),
+		slots: newSlotTable(cmp.Or(opts.MaxEntries, defaultMaxValues))}
+	g.trackers[m.Name] = t
+	if !g.kvStore.IsClient() {
+		g.kvStore.Go(t.sweepUntilClosed)
+	}
+	return t, nil
+}
+
+// entryOptions returns the options of the tracking entries for a map with the given options.
+func entryOptions(opts kv.MapOptions) kv.MapOptions {
+	opts.TagsFunc = func(_ string, e trackingEntry) []string { return e.Tags }
+	if opts.TTLFunc != nil {
+		opts.TTLFunc = func(_ string, e trackingEntry) time.Duration { return e.TTL }
+	}
+	// MaxEntries limits the values of one node, not the entries of all.
+	isMaxEntries := func(o command.Option) bool { return o.Field == command.FieldEntries }
+	opts.Declare = slices.DeleteFunc(slices.Clone(opts.Declare), isMaxEntries)
+	return opts
+}
+
+// tagOf returns the tag that the tracking entries of key have on all nodes, and reports whether it is short enough to
+// be stored. Operators use its form; see docs/operating.md.
+func (t *Tracker) tagOf(key string) (tag string, isValid bool) {
+	tag = "imdgo.key/" + t.entries.loader.Name + "/" + value.KeyText(t.schema.KeyKind(), key)
+	return tag, len(tag) <= kv.MaxTagLength
+}
+
+// Invalidate removes the tracking entries of keys from all nodes.
+func (t *Tracker) Invalidate(ctx context.Context, keys []string) error {
+	tags := make([]string, 0, len(keys))
+	for _, key := range keys {
+		if tag, isValid := t.tagOf(key); isValid { // otherwise nothing is cached under the key
+			tags = append(tags, tag)
+		}
+	}
+	return t.entries.loader.InvalidateKeyTags(ctx, tags)
+}
+
+// InvalidateAll removes all tracking entries.
+func (t *Tracker) InvalidateAll(ctx context.Context) error {
+	return t.entries.loader.InvalidateAll(ctx)
+}
+
+// Get is the plain hit of GetOrLoad. It takes no lock, and does not allocate.
+func (t *Tracker) Get(ctx context.Context, key string) (v any, found bool) {
+	s := t.slots.find(key)
+	if s == nil || t.entries.SkipsCache(ctx) {
+		return nil, false
+	}
+	var entry trackingEntry
+	if !t.entries.Map.Get(s.entryKey, &entry) {
+		return nil, false
+	}
+	latest := s.latest.Load()
+	if latest == nil || latest.load != entry.Load {
+		return nil, false
+	}
+	s.markRead()
+	return latest.value, true
+}
+
+// A TrackedFunc is the load function of an invalidation map.
+type TrackedFunc func(ctx context.Context, key string) (Tracked, error)
+
+// Load implements GetOrLoad after Get has missed. It may retain key.
+func (t *Tracker) Load(ctx context.Context, key string, load TrackedFunc, opts kv.WriteOptions) (any, error) {
+	if load == nil {
+		return nil, t.entries.loader.wrap(errNilFunction)
+	}
+	for {
+		v, err := t.tryLoad(ctx, key, load, opts)
+		if err != errValueReplaced {
+			return v, err
+		}
+	}
+}
+
+// errValueReplaced reports that two loads of a key have overlapped, and the tracking entry is that of the earlier one.
+// The value of the later one may have other tags, so nothing shows that it is valid.
+var errValueReplaced = errors.New("value of the tracking entry has been replaced")
+
+// tryLoad gets or loads the tracking entry of key, and returns its value.
+func (t *Tracker) tryLoad(ctx context.Context, key string, load TrackedFunc, opts kv.WriteOptions) (any, error) {
+	arrival := t.loads.Load()
+	tag, isValid := t.tagOf(key)
+	isCached := isValid && !t.entries.loader.Store.IsClient() && !t.entries.SkipsCache(ctx)
+	s := t.slots.acquire(key, t.schema.KeyKind())
+	defer t.slots.release(s)
+	entryKey := s.entryKey
+	if !isValid {
+		entryKey = tag // too long to be a key either, so the loader caches nothing
+	}
+
+	var own atomic.Pointer[loadedValue] // the load may outlive this call
+	defer own.Store(nil)                // and so may the store, which retains the function
+	entry, err := t.entries.Load(ctx, entryKey, func(ctx context.Context, _ string) (trackingEntry, error) {
+		t.slots.retain(s)
+		defer t.slots.release(s)
+		number := t.loads.Add(1)
+		result, err := load(ctx, key)
+		v := &loadedValue{number, result.Value}
+		own.Store(v)
+		if err == nil && isCached {
+			isRejected := t.Options.TTLFunc != nil && !opts.TTL.Explicit && result.TTL <= 0
+			t.keep(s, v, isRejected)
+		}
+		return trackingEntry{Load: number, Tags: append([]string{tag}, result.Tags...), TTL: result.TTL}, err
+	}, opts)
+
+	if v := own.Load(); v != nil && v.load == entry.Load {
+		return v.value, err
+	}
+	if err != nil {
+		return nil, err
+	}
+	// A value whose load started after this call is as fresh as one that the call could load.
+	if v := s.latest.Load(); v != nil && (v.load == entry.Load || v.load > arrival) {
+		s.markRead()
+		return v.value, nil
+	}
+	t.slots.remove(s)
+	return nil, errValueReplaced
+}
+
+// keep gives v to the callers that wait for its load, and unless TTLFunc has rejected it, to later ones.
+func (t *Tracker) keep(s *slot, v *loadedValue, isRejected bool) {
+	s.offer(v)
+	if isRejected {
+		return
+	}
+	hasEvicted := t.slots.admit(s)
+	if !hasEvicted || t.Options.MaxEntries != 0 {
+		return
+	}
+	hasWarned := t.warned.Swap(true)
+	if !hasWarned {
+		l := t.entries.loader
+		l.Store.Log.Warn("invalidation map evicts values at its default limit: set MaxEntries",
+			"event", "invalidation_map_full", "map", l.Name, "limit", defaultMaxValues)
+	}
+}
+
+// sweepUntilClosed releases the values whose tracking entries are gone, and deletes the entries whose values are. When
+// the cache closes, it releases all values.
+func (t *Tracker) sweepUntilClosed() {
+	defer t.slots.close()
+	ticker := time.NewTicker(sweepInterval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-t.entries.loader.Store.Closing().Done():
+			return
+		case <-ticker.C:
+			t.slots.removeIdle(t.lacksEntry)
+		case <-t.slots.hasManyOrphans:
+		}
+		t.deleteOrphans()
+	}
+}
+
+// lacksEntry reports whether s has no tracking entry, neither in the replica nor as a local value.
+func (t *Tracker) lacksEntry(s *slot) bool {
+	l := t.entries.loader
+	if l.group.local.Get(l.key(s.entryKey), l.signature) != nil { // first, because a store turns it into an entry
+		return false
+	}
+	h := t.entries.Map.Peek(s.entryKey)
+	return !h.Found()
+}
+
+// deleteOrphans only saves memory. An entry that it fails to delete expires, or is evicted.
+func (t *Tracker) deleteOrphans() {
+	l := t.entries.loader
+	for orphans := range slices.Chunk(t.slots.takeOrphans(), orphansPerDelete) {
+		if l.group.node.Outage() != 0 {
+			return
+		}
+		if err := l.Delete(l.Store.Closing(), t.entries.Map.Keys(orphans)); err != nil {
+			l.Store.Log.Debug("failed to delete unused tracking entries", "map", l.Name, "error", err)
+			return
+		}
+	}
+}
