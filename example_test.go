@@ -376,6 +376,7 @@ func ExampleOpenMap_invalid() {
 	// account.balance: the field is unexported; use a Codec[*account]
 	// account.Zone.name: the field is unexported; use a Codec[*time.Location]
 	// (to leave out a field of your own, tag it msgpack:"-"; one Codec for the whole value covers all fields)
+	// (to cache such values as they are, and share only their invalidation, use OpenInvalidationMap)
 }
 
 // A struct of strings, integers and booleans is a key, as in a Go map.

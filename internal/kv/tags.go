@@ -10,6 +10,9 @@ import (
 // MaxTagLength is the maximum length of a tag, in bytes. Any key can serve as a tag.
 const MaxTagLength = command.MaxKey
 
+// ErrTagsTooLarge tells an ErrTooLarge that concerns tags from one that concerns a value.
+var ErrTagsTooLarge = fmt.Errorf("%w", errs.ErrTooLarge)
+
 // encodeTags encodes the tags of an entry, and checks them.
 func encodeTags(names []string) (command.Tags, error) {
 	tags := command.NewTags(names)
@@ -17,7 +20,7 @@ func encodeTags(names []string) (command.Tags, error) {
 		return nil, err
 	}
 	if tags.Len() > command.MaxTags {
-		return nil, fmt.Errorf("%w: %d tags (max %d)", errs.ErrTooLarge, tags.Len(), command.MaxTags)
+		return nil, fmt.Errorf("%w: %d tags (max %d)", ErrTagsTooLarge, tags.Len(), command.MaxTags)
 	}
 	return tags, nil
 }
@@ -28,7 +31,7 @@ func checkTagNames(names []string) error {
 			return errs.Invalidf("tag is empty")
 		}
 		if len(name) > MaxTagLength {
-			return fmt.Errorf("%w: tag is %d bytes (max %d)", errs.ErrTooLarge, len(name), MaxTagLength)
+			return fmt.Errorf("%w: tag is %d bytes (max %d)", ErrTagsTooLarge, len(name), MaxTagLength)
 		}
 	}
 	return nil

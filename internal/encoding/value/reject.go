@@ -51,6 +51,8 @@ func rejectionError(p *Plan) error {
 		r.lines = append(r.lines, `(to leave out a field of your own, tag it msgpack:"-"; `+
 			"one Codec for the whole value covers all fields)")
 	}
+	r.lines = append(r.lines, "(to cache such values as they are, and share only their invalidation, "+
+		"use OpenInvalidationMap)")
 	return fmt.Errorf("%w:\n%s", ErrUnsupported, strings.Join(r.lines, "\n"))
 }
 

@@ -22,7 +22,7 @@ import (
 func rejectType[V any](t *testing.T, want ...string) {
 	t.Helper()
 	_, err := value.NewPlan(reflect.TypeFor[V](), nil)
-	text, _, _ := strings.Cut(fmt.Sprint(err), "\n(to leave out")
+	text, _, _ := strings.Cut(fmt.Sprint(err), "\n(to ")
 	text = strings.ReplaceAll(text, "value_test.", "")
 	if !errors.Is(err, value.ErrUnsupported) || text != "unsupported value:\n"+strings.Join(want, "\n") {
 		t.Errorf("got  %s\nwant %s", text, strings.Join(want, "\n"))
