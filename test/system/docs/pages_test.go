@@ -53,7 +53,7 @@ var imports = map[string]string{
 	"context": "context", "errors": "errors", "fmt": "fmt", "maps": "maps", "os": "os", "slices": "slices",
 	"sha256": "crypto/sha256", "strings": "strings", "sync": "sync", "testing": "testing", "time": "time",
 	"http": "net/http", "tls": "crypto/tls", "x509": "crypto/x509", "slog": "log/slog",
-	"signal": "os/signal", "syscall": "syscall", "log": "log",
+	"signal": "os/signal", "syscall": "syscall", "log": "log", "template": "text/template",
 }
 
 var (
