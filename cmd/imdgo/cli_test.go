@@ -128,6 +128,35 @@ func TestMapsDistinguishesMaxIdleFromTTL(t *testing.T) {
 	}
 }
 
+func TestOperatorRemovesAKeyOfAnInvalidationMap(t *testing.T) {
+	c := newShop(t)
+	serve(t, c)
+	m, err := imdgo.OpenInvalidationMap[int, func()](c, "templates")
+	check(t, err)
+	loads := 0
+	read := func() {
+		_, err := m.GetOrLoad(t.Context(), 7, func(context.Context, int) (func(), error) {
+			loads++
+			return nil, nil
+		})
+		check(t, err)
+	}
+	read()
+	imdgotest.Eventually(t, 10*time.Second, func() error {
+		if _, out, _ := command(t, "", "keys", "-m", "templates"); !strings.Contains(out, "7#") {
+			return fmt.Errorf("imdgo keys lists no tracking entry:\n%s", out)
+		}
+		return nil
+	})
+	wantOutput(t, "maps", exitOK, "templates (invalidation)  int", "")
+	read()
+	wantOutput(t, "invalidate-tags imdgo.key/templates/7", exitOK, "", "")
+	read()
+	if loads != 2 {
+		t.Errorf("got %d loads, want one before the command and one after it", loads)
+	}
+}
+
 func TestDataCommands(t *testing.T) {
 	c := newShop(t)
 	serve(t, c)

@@ -383,8 +383,12 @@ func BenchmarkLookups(b *testing.B) {
 	c, results := newSingleNode(b), make(roundResults)
 	m := open[int, record](b, c, "m", imdgo.TTL(time.Hour))
 	bounded := open[int, record](b, c, "m", imdgo.MaxStaleness(time.Second))
+	local, err := imdgo.OpenInvalidationMap[int, record](c, "local", imdgo.TTL(time.Hour))
+	ok(b, err)
 	for i := range 512 {
 		ok(b, m.Set(ctx, i, record{Owner: "Ada"}))
+		_, err := local.GetOrLoad(ctx, i, func(context.Context, int) (record, error) { return record{Owner: "Ada"}, nil })
+		ok(b, err)
 	}
 	took := func(lookup func(key int)) float64 {
 		start := time.Now()
@@ -397,7 +401,9 @@ func BenchmarkLookups(b *testing.B) {
 	for b.Loop() {
 		get := took(func(key int) { m.Get(key) })
 		results.add("MaxStaleness:Get", took(func(key int) { bounded.Get(key) })/get)
-		results.add("GetOrLoad:Get", took(func(key int) { _, _ = m.GetOrLoad(ctx, key, load) })/get)
+		getOrLoad := took(func(key int) { _, _ = m.GetOrLoad(ctx, key, load) })
+		results.add("GetOrLoad:Get", getOrLoad/get)
+		results.add("InvalidationMap:Map", took(func(key int) { _, _ = local.GetOrLoad(ctx, key, load) })/getOrLoad)
 	}
 	results.report(b)
 }
