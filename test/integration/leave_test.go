@@ -197,3 +197,33 @@ func TestLeaveFailsWithoutQuorum(t *testing.T) {
 		})
 	}
 }
+
+// A voter crashes, and another departs before the leader has missed the first. If the dead voter remained one of two,
+// the last node would have no quorum.
+func TestDepartureRightAfterACrashKeepsTheQuorum(t *testing.T) {
+	t.Parallel()
+	departures := map[string]func(*imdgotest.Cluster, string){
+		"Close": (*imdgotest.Cluster).Stop,
+		"Leave": (*imdgotest.Cluster).Leave,
+	}
+	for call, depart := range departures {
+		for _, role := range []string{"leader", "follower"} {
+			t.Run(call+" on the "+role, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					c := imdgotest.NewCluster(t, 3)
+					crashed, departing, last := c.Followers()[0], c.Followers()[1], c.Leader()
+					if role == "leader" {
+						departing, last = last, departing
+					}
+					start := time.Now()
+					c.Kill(crashed.Name)
+					depart(c, departing.Name)
+					ok(t, last.Cache.Set("k", "v"))
+					if took := time.Since(start); took > time.Second {
+						t.Errorf("the departure and a write took %v, want at most 1s", took)
+					}
+				})
+			})
+		}
+	}
+}
