@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -69,11 +70,14 @@ func (m *Member) tryLeave(ctx context.Context) error {
 	if leader, known := m.metadata.Leader(); known && m.requestLeave(ctx, leader.Addr) == nil {
 		return nil
 	}
-	addr, ok := m.findLeader(ctx)
-	if !ok {
-		return errs.ErrNoLeader
+	members := m.peers.poll(ctx, m.metadata.Servers().Names())
+	if addr, ok := m.findLeader(members); ok {
+		return m.requestLeave(ctx, addr)
 	}
-	return m.requestLeave(ctx, addr)
+	if m.wasReplaced(members) {
+		return nil
+	}
+	return errs.ErrNoLeader
 }
 
 func (m *Member) requestLeave(ctx context.Context, leader string) error {
@@ -81,19 +85,39 @@ func (m *Member) requestLeave(ctx context.Context, leader string) error {
 	return err
 }
 
-// findLeader polls the other members for the leader's address. It is needed because this node's own view of
+// findLeader returns the leader's address from a poll. It is needed because this node's own view of
 // the leader can be permanently out of date.
 //
 // Scenario: a leader appends this node's removal and steps down before the log entry is committed. The next
 // leader commits it and sends nothing to the removed node, which therefore still considers the previous
 // leader current. That leader may have closed since.
-func (m *Member) findLeader(ctx context.Context) (addr string, ok bool) {
-	for addr, r := range m.peers.poll(ctx, m.metadata.Servers().Names()).responses {
+func (m *Member) findLeader(members pollResult) (addr string, ok bool) {
+	for addr, r := range members.responses {
 		if r.Cluster == m.metadata.Cluster() && r.IsLeader {
 			return addr, true
 		}
 	}
 	return "", false
+}
+
+// wasReplaced reports whether a poll shows that a working cluster has replaced this node's. An incarnation belongs to
+// one cluster only, so this one then has nothing left to leave.
+//
+// Scenario: the quorum is lost while C leaves, and A recovers. C no longer runs its lifecycle, which would notice that,
+// and would wait for a leader of the old cluster until it times out.
+func (m *Member) wasReplaced(members pollResult) bool {
+	own := m.metadata.Cluster()
+	hasSuccessor := false
+	for _, r := range members.responses {
+		switch {
+		case !r.HasLeader:
+		case r.Cluster == own:
+			return false
+		case slices.Contains(r.ReplacedClusters, own) && !slices.Contains(m.cfg.Process.SplitBrain.All(), r.Cluster):
+			hasSuccessor = true
+		}
+	}
+	return hasSuccessor
 }
 
 // StepDown transfers this node's leadership and its role as voter to other members, if any can take them.

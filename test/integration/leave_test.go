@@ -227,3 +227,44 @@ func TestDepartureRightAfterACrashKeepsTheQuorum(t *testing.T) {
 		}
 	}
 }
+
+// A voter's machine vanishes, and another voter leaves at once, so its removal cannot commit. The machine returns
+// empty, and the former leader recovers. The leaving node must notice that, and must not be listed in the new cluster.
+func TestLeaveDuringAutomaticRecovery(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		survivor, vanished, leaving := c.Leader(), c.Followers()[0], c.Followers()[1]
+		ok(t, survivor.Cache.Set("k", "v"))
+		c.Isolate(vanished.Name)
+		var left sync.WaitGroup
+		defer left.Wait()
+		left.Go(func() { c.Leave(leaving.Name) })
+		eventually(t, "the leader steps down", func() bool { return survivor.Cache.Stats().Role != monitor.RoleLeader })
+		c.Kill(vanished.Name)
+		c.Heal()
+		c.Start(vanished.Name)
+		left.Wait()
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+		if m, found := findMember(t, survivor, leaving.Name); found {
+			t.Errorf("the recovered cluster lists %s, which has left", m.NodeID)
+		}
+	})
+}
+
+// Three of five voters are dead. An operator recovers on one survivor while the other is trying to leave.
+func TestLeaveDuringManualRecovery(t *testing.T) {
+	t.Parallel()
+	forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {
+		c := imdgotest.NewCluster(t, 5, opts...)
+		settle()
+		killAllBut(c, 2)
+		survivor, leaving := c.Nodes()[0], c.Nodes()[1]
+		var left sync.WaitGroup
+		defer left.Wait()
+		left.Go(func() { c.Leave(leaving.Name) })
+		synctest.Wait()
+		ok(t, survivor.Cache.Cluster().Recover(ctx))
+	})
+}

@@ -135,6 +135,7 @@ type (
 		From            Peer // with LastLog and NextIncarnation
 		Mode            RecoveryMode
 		LeaderReachable bool // the result of this node's own leader probe
+		Closing         bool // this node is closing, and will start no other incarnation
 	}
 )
 

@@ -251,7 +251,8 @@ func (m *Machine) handleConsent(q ConsentRequest) Reply {
 		seedsDiffer: !m.seeds().hasSameSeeds(q.From),
 		unconfirmed: true,
 	}
-	if !m.cfg.Durable { // a data directory chooses its own incarnations
+	// A data directory chooses its own incarnations. That of a closing node would be a voter that never starts.
+	if !m.cfg.Durable && !q.Closing {
 		m.nextPromise.reserved = m.local.NewIncarnation
 	}
 	return Reply{Reserved: m.nextPromise.reserved}
