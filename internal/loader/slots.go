@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -28,8 +29,10 @@ type slot struct {
 	key string
 	// entryKey is the key of the tracking entry. It is random, so no entry can vouch for the value of another slot.
 	entryKey string
-	latest   atomic.Pointer[loadedValue] // from the successful load that started last
-	wasRead  atomic.Bool                 // since eviction last passed over the slot
+	// values normally has one element. If loads overlap, the tracking entry of any of them may be the one that is
+	// stored, so their values all stay until the next sweep. It is written with slotTable.mu held.
+	values  atomic.Pointer[[]loadedValue]
+	wasRead atomic.Bool // since eviction last passed over the slot
 
 	// slotTable.mu guards the remaining fields.
 
@@ -37,29 +40,31 @@ type slot struct {
 	isRemoved bool
 }
 
-// A loadedValue is a value with the number of its load.
+// A loadedValue is the result of a load.
 type loadedValue struct {
-	load  uint64
-	value any
+	load     uint64 // the number of its load
+	lastLoad uint64 // that of the last load that had started when it ended
+	value    any
+}
+
+// find returns the first value that matches, and marks the slot as read.
+func (s *slot) find(match func(load uint64) bool) (v any, found bool) {
+	values := s.values.Load()
+	if values == nil {
+		return nil, false
+	}
+	for _, v := range *values {
+		if match(v.load) {
+			s.markRead()
+			return v.value, true
+		}
+	}
+	return nil, false
 }
 
 func (s *slot) markRead() {
 	if !s.wasRead.Load() { // a store would make concurrent hits contend
 		s.wasRead.Store(true)
-	}
-}
-
-// offer makes v the slot's value, unless that is from a later load.
-func (s *slot) offer(v *loadedValue) {
-	for {
-		old := s.latest.Load()
-		if old != nil && old.load > v.load {
-			return
-		}
-		swapped := s.latest.CompareAndSwap(old, v)
-		if swapped {
-			return
-		}
 	}
 }
 
@@ -115,6 +120,18 @@ func (t *slotTable) release(s *slot) {
 	t.removeIfUnused(s)
 }
 
+// add adds v to the values of s, in place of those whose loads had ended when its own started.
+func (t *slotTable) add(s *slot, v loadedValue) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	values := []loadedValue{v}
+	if old := s.values.Load(); old != nil {
+		values = append(values, *old...)
+	}
+	values = slices.DeleteFunc(values, func(other loadedValue) bool { return other.lastLoad < v.load })
+	s.values.Store(&values)
+}
+
 // admit keeps s beyond its users, and reports whether that has evicted another slot.
 func (t *slotTable) admit(s *slot) (hasEvicted bool) {
 	t.mu.Lock()
@@ -137,12 +154,16 @@ func (t *slotTable) remove(s *slot) {
 	t.removeLocked(s)
 }
 
-// removeIdle removes the slots without users that match. It calls match without the lock.
-func (t *slotTable) removeIdle(match func(*slot) bool) {
+// sweep releases the values of the slots without users for which isValid is false. It calls that without the lock.
+func (t *slotTable) sweep(isValid func(s *slot, load uint64) bool) {
 	for _, s := range t.admittedSlots() {
-		v := s.latest.Load()
-		if match(s) {
-			t.removeIfUnchanged(s, v)
+		old := s.values.Load()
+		if old == nil {
+			continue
+		}
+		isInvalid := func(v loadedValue) bool { return !isValid(s, v.load) }
+		if slices.ContainsFunc(*old, isInvalid) {
+			t.replaceIfIdle(s, old, slices.DeleteFunc(slices.Clone(*old), isInvalid))
 		}
 	}
 }
@@ -153,10 +174,15 @@ func (t *slotTable) admittedSlots() []*slot {
 	return t.admitted.Keys()
 }
 
-func (t *slotTable) removeIfUnchanged(s *slot, v *loadedValue) {
+// replaceIfIdle replaces the values of s, unless it has users, or its values are no longer old.
+func (t *slotTable) replaceIfIdle(s *slot, old *[]loadedValue, values []loadedValue) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s.users == 0 && s.latest.Load() == v {
+	if s.users > 0 || s.values.Load() != old {
+		return
+	}
+	s.values.Store(&values)
+	if len(values) == 0 {
 		t.removeLocked(s)
 	}
 }
@@ -202,7 +228,7 @@ func (t *slotTable) removeIfUnused(s *slot) {
 }
 
 func (t *slotTable) removeLocked(s *slot) {
-	mayHaveEntry := !s.isRemoved && s.latest.Load() != nil
+	mayHaveEntry := !s.isRemoved && s.values.Load() != nil
 	if mayHaveEntry && len(t.orphans) < maxOrphans {
 		t.orphans = append(t.orphans, s.entryKey)
 	}
@@ -210,7 +236,7 @@ func (t *slotTable) removeLocked(s *slot) {
 		wait.Notify(t.hasManyOrphans)
 	}
 	if s.users == 0 {
-		s.latest.Store(nil) // a pending store retains the slot
+		s.values.Store(nil) // a pending store retains the slot
 	}
 	s.isRemoved = true
 	t.admitted.Remove(s)

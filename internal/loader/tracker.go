@@ -138,12 +138,7 @@ func (t *Tracker) Get(ctx context.Context, key string) (v any, found bool) {
 	if !t.entries.Map.Get(s.entryKey, &entry) {
 		return nil, false
 	}
-	latest := s.latest.Load()
-	if latest == nil || latest.load != entry.Load {
-		return nil, false
-	}
-	s.markRead()
-	return latest.value, true
+	return s.find(func(load uint64) bool { return load == entry.Load })
 }
 
 // A TrackedFunc is the load function of an invalidation map.
@@ -162,8 +157,8 @@ func (t *Tracker) Load(ctx context.Context, key string, load TrackedFunc, opts k
 	}
 }
 
-// errValueReplaced reports that two loads of a key have overlapped, and the tracking entry is that of the earlier one.
-// The value of the later one may have other tags, so nothing shows that it is valid.
+// errValueReplaced reports that a later load has replaced the value of the tracking entry. Its value may have other
+// tags, so nothing shows that it is valid.
 var errValueReplaced = errors.New("value of the tracking entry has been replaced")
 
 // tryLoad gets or loads the tracking entry of key, and returns its value.
@@ -185,8 +180,8 @@ func (t *Tracker) tryLoad(ctx context.Context, key string, load TrackedFunc, opt
 		defer t.slots.release(s)
 		number := t.loads.Add(1)
 		result, err := load(ctx, key)
-		v := &loadedValue{number, result.Value}
-		own.Store(v)
+		v := loadedValue{load: number, lastLoad: t.loads.Load(), value: result.Value}
+		own.Store(&v)
 		if err == nil && isCached {
 			isRejected := t.Options.TTLFunc != nil && !opts.TTL.Explicit && result.TTL <= 0
 			t.keep(s, v, isRejected)
@@ -201,17 +196,17 @@ func (t *Tracker) tryLoad(ctx context.Context, key string, load TrackedFunc, opt
 		return nil, err
 	}
 	// A value whose load started after this call is as fresh as one that the call could load.
-	if v := s.latest.Load(); v != nil && (v.load == entry.Load || v.load > arrival) {
-		s.markRead()
-		return v.value, nil
+	v, found := s.find(func(load uint64) bool { return load == entry.Load || load > arrival })
+	if found {
+		return v, nil
 	}
 	t.slots.remove(s)
 	return nil, errValueReplaced
 }
 
 // keep gives v to the callers that wait for its load, and unless TTLFunc has rejected it, to later ones.
-func (t *Tracker) keep(s *slot, v *loadedValue, isRejected bool) {
-	s.offer(v)
+func (t *Tracker) keep(s *slot, v loadedValue, isRejected bool) {
+	t.slots.add(s, v)
 	if isRejected {
 		return
 	}
@@ -238,21 +233,25 @@ func (t *Tracker) sweepUntilClosed() {
 		case <-t.entries.loader.Store.Closing().Done():
 			return
 		case <-ticker.C:
-			t.slots.removeIdle(t.lacksEntry)
+			t.slots.sweep(t.mayHaveEntry)
 		case <-t.slots.hasManyOrphans:
 		}
 		t.deleteOrphans()
 	}
 }
 
-// lacksEntry reports whether s has no tracking entry, neither in the replica nor as a local value.
-func (t *Tracker) lacksEntry(s *slot) bool {
+// mayHaveEntry reports whether the tracking entry of s is that of the given load, or is still a local value.
+func (t *Tracker) mayHaveEntry(s *slot, load uint64) bool {
 	l := t.entries.loader
 	if l.group.local.Get(l.key(s.entryKey), l.signature) != nil { // first, because a store turns it into an entry
-		return false
+		return true
 	}
 	h := t.entries.Map.Peek(s.entryKey)
-	return !h.Found()
+	if !h.Found() {
+		return false
+	}
+	entry, err := t.entries.Map.Decode(h.Bytes)
+	return err == nil && entry.Load == load
 }
 
 // deleteOrphans only saves memory. An entry that it fails to delete expires, or is evicted.

@@ -205,26 +205,34 @@ func TestValueThatIsInvalidatedDuringItsLoadIsNotReused(t *testing.T) {
 	})
 }
 
-// The second caller is impatient, and its load ends last. The first one's tracking entry is stored by then.
-func TestEntryOfOneLoadDoesNotVouchForTheValueOfAnother(t *testing.T) {
+// The second caller is impatient, and its load ignores its context, as a compiler does. That load ends last, when the
+// tracking entry of the first is stored.
+func TestOverlappingLoadsLeaveTheValueOfTheStoredEntry(t *testing.T) {
 	run(t, 3, func(f *fixture) {
-		m := f.openCompiled(byOwnTags)[1]
-		loadAs := func(n int, tag string, latency time.Duration) func(context.Context, int) (*compiled, error) {
-			return func(context.Context, int) (*compiled, error) {
+		m, c := f.openCompiled(byOwnTags)[1], newCompiler(0)
+		loadWith := func(tag string, latency time.Duration) func(context.Context, int) (*compiled, error) {
+			return func(_ context.Context, key int) (*compiled, error) {
+				v, err := c.compile(bg, key)
+				v.tags = []string{tag}
 				time.Sleep(latency)
-				return &compiled{func() int { return n }, []string{tag}}, nil
+				return v, err
 			}
 		}
-		f.calls.Go(func() { _, _ = m.GetOrLoad(bg, 1, loadAs(1, "first", 300*ms)) })
-		time.Sleep(ms)
+		f.calls.Go(func() { _, _ = m.GetOrLoad(bg, 1, loadWith("first", 300*ms)) })
+		time.Sleep(10 * ms)
+		c.commit()
 		ctx, cancel := context.WithTimeout(bg, 200*ms)
 		defer cancel()
-		_, err := m.GetOrLoad(ctx, 1, loadAs(2, "second", 500*ms))
+		_, err := m.GetOrLoad(ctx, 1, loadWith("second", 500*ms))
 		f.wantErr(err, imdgo.ErrTimeout)
 		time.Sleep(time.Second)
 
 		f.must(f.nodes[0].Cache.InvalidateTags(bg, "second"))
-		f.equal("value", f.number(m, 1, newCompiler(0)), 100)
+		f.equal("value", f.number(m, 1, c), 100)
+		time.Sleep(sweepInterval)
+		f.equal("values after a sweep", c.live(), 1)
+		f.equal("value after a sweep", f.number(m, 1, c), 100)
+		f.wantQueries(c.database, 2)
 	})
 }
 
