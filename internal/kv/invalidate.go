@@ -151,6 +151,9 @@ func (m *Map) InvalidateKeyTags(ctx context.Context, tags []string) error {
 		return m.InvalidateAll(ctx)
 	}
 	_, err := s.InvalidateTags(ctx, tags)
+	if err == nil && s.IsClient() {
+		err = m.sendKeys(ctx, []Key{{}}) // has no entry, but makes the cluster check the map's type
+	}
 	return m.Wrap("invalidating entries", cmp.Or(err, m.checkType()))
 }
 

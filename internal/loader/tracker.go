@@ -114,13 +114,17 @@ func (t *Tracker) tagOf(key string) (tag string, isValid bool) {
 
 // Invalidate removes the tracking entries of keys from all nodes.
 func (t *Tracker) Invalidate(ctx context.Context, keys []string) error {
+	l := t.entries.loader
 	tags := make([]string, 0, len(keys))
 	for _, key := range keys {
+		if s := t.slots.find(key); s != nil {
+			l.group.Forget(l.Name, s.entryKey) // so that no caller waits for a running load, which its tag would discard
+		}
 		if tag, isValid := t.tagOf(key); isValid { // otherwise nothing is cached under the key
 			tags = append(tags, tag)
 		}
 	}
-	return t.entries.loader.InvalidateKeyTags(ctx, tags)
+	return l.InvalidateKeyTags(ctx, tags)
 }
 
 // InvalidateAll removes all tracking entries.

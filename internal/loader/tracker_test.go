@@ -69,6 +69,14 @@ func (f *fixture) openCompiledIn(cache *imdgo.Cache, opts ...imdgo.MapOption) co
 	return m
 }
 
+func (f *fixture) newClient() *imdgo.Cache {
+	client, err := imdgo.New(imdgo.WithClientMode(), imdgo.WithMembers("n1", "n2", "n3"),
+		imdgo.WithNetwork(f.cluster.Net().Node("job")))
+	f.must(err)
+	f.Cleanup(func() { f.must(client.Close()) })
+	return client
+}
+
 func (f *fixture) openCompiled(opts ...imdgo.MapOption) (maps []compiledMap) {
 	for _, n := range f.nodes {
 		maps = append(maps, f.openCompiledIn(n.Cache, opts...))
@@ -137,6 +145,9 @@ func TestInvalidationMapRejectsOtherTypesAndKinds(t *testing.T) {
 		f.number(f.openCompiledIn(f.nodes[0].Cache), 1, newCompiler(0))
 		time.Sleep(settle)
 		f.wantErr(early.Invalidate(bg, 1), imdgo.ErrMapMismatch)
+		remote, err := imdgo.OpenInvalidationMap[int, *compiled](f.newClient(), "plain")
+		f.must(err)
+		f.wantErr(remote.Invalidate(bg, 1), imdgo.ErrMapMismatch)
 
 		_, err = imdgo.OpenInvalidationMap[int, any](f.nodes[0].Cache, "compiled")
 		f.wantErr(err, imdgo.ErrMapMismatch)
@@ -152,11 +163,7 @@ func TestInvalidationMapRejectsOtherTypesAndKinds(t *testing.T) {
 func TestInvalidationsReachTheValuesOfAllNodes(t *testing.T) {
 	run(t, 3, func(f *fixture) {
 		maps, c := f.openCompiled(byOwnTags), newCompiler(quick)
-		client, err := imdgo.New(imdgo.WithClientMode(), imdgo.WithMembers("n1", "n2", "n3"),
-			imdgo.WithNetwork(f.cluster.Net().Node("job")))
-		f.must(err)
-		defer func() { f.must(client.Close()) }()
-		remote := f.openCompiledIn(client)
+		remote := f.openCompiledIn(f.newClient())
 		f.equal("queries of a client", f.queriesToRead(1, c, remote, remote), 2)
 		f.equal("first queries", f.queriesToRead(4, c, maps...), 12)
 		for _, step := range []struct {
@@ -233,6 +240,18 @@ func TestOverlappingLoadsLeaveTheValueOfTheStoredEntry(t *testing.T) {
 		f.equal("values after a sweep", c.live(), 1)
 		f.equal("value after a sweep", f.number(m, 1, c), 100)
 		f.wantQueries(c.database, 2)
+	})
+}
+
+func TestCallerDoesNotWaitForALoadThatItsNodeHasInvalidated(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.openCompiled()[1]
+		f.calls.Go(func() { f.number(m, 1, newCompiler(2*time.Second)) })
+		time.Sleep(slow)
+		f.must(m.Invalidate(bg, 1))
+		start := time.Now()
+		f.number(m, 1, newCompiler(0))
+		atMost(f, "time", time.Since(start), 2*roundTrip)
 	})
 }
 
