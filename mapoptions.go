@@ -200,7 +200,7 @@ func (waitForAll) applyMap(s *kv.MapOptions) error {
 //
 // Read with [Map.GetEntry]. If this instance may have missed a logout, because it is starting or has been cut off,
 // GetEntry asks the other instances, or fails. [Map.Get] cannot fail, so it then misses, or finds a deleted entry.
-// docs/recipes.md gives the times, which a [Consistency] or a [MaxStaleness] of your own replaces.
+// docs/recipes.md gives the times, which a [MaxStaleness] of your own replaces.
 //
 // Without [WithDataDir], the entries are lost if all instances stop, or if a majority of the voters crashes; in a
 // PartitionedMap, also if all replicas of a partition do. Use OnlyCopy from the first release: adding it to a map

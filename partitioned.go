@@ -52,7 +52,7 @@ func OpenPartitionedMap[K Key, V any](c *Cache, name string, opts ...MapOption) 
 // Get follows the map's consistency, as [PartitionedMap.GetEntry] does without options. By default, it may miss
 // another instance's write for a few milliseconds, or longer during a fault. With [Linearizable] or
 // [MaxStaleness] on the map, every call takes a round trip to a quorum of the partition. With [OnlyCopy], every
-// miss does, and an instance that is cut off returns [ErrStale], as in [Map.GetEntry].
+// miss does, and one of three or more instances returns [ErrStale] while it is cut off.
 func (m *PartitionedMap[K, V]) Get(ctx context.Context, key K) (V, error) {
 	v, err := m.typed.Find(ctx, key)
 	return v, m.kv.Wrap("getting entry", err)

@@ -11,7 +11,8 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
-// The writes skip the instance after a second. It has been idle for various times, so its last contact varies in age.
+// The writes skip the instance after a second, whatever their deadline. It has been idle for various times, so its
+// last contact varies in age.
 func TestInstanceThatAWriteHasSkippedWaitsForAQuorum(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -30,7 +31,8 @@ func TestInstanceThatAWriteHasSkippedWaitsForAQuorum(t *testing.T) {
 			time.Sleep(idle)
 			ok(t, writeDuringPause(func() error { return writer.Set(ctx, "k", 1) }))
 			time.Sleep(idle)
-			wantErr(t, writeDuringPause(func() error { return writer.Delete(ctx, "k") }), imdgo.ErrNotFound)
+			wantErr(t, writeDuringPause(func() error { return writer.Delete(ctxWithin(100*time.Millisecond), "k") }),
+				imdgo.ErrNotFound)
 		}
 	})
 }
