@@ -37,7 +37,7 @@ jobs:
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - name: install PostgreSQL # the tests start their own server
-        if: matrix.targets == 'test/catalog'
+        if: contains(matrix.targets, 'catalog') || contains(matrix.targets, 'docs')
         run: ls /usr/lib/postgresql/*/bin/initdb || { sudo apt-get update && sudo apt-get install -y postgresql; }
       - run: sudo .ci/install-promtool
         if: contains(matrix.targets, 'alerts')

@@ -18,6 +18,7 @@ import (
 
 	// Only the pages import these packages. The blank imports keep them in go.mod.
 	_ "github.com/golang/groupcache"
+	_ "github.com/jackc/pgx/v5"
 	_ "github.com/redis/rueidis"
 	_ "golang.org/x/oauth2"
 	_ "golang.org/x/sync/singleflight"
@@ -46,6 +47,7 @@ var imports = map[string]string{
 	"oauth2":       "golang.org/x/oauth2",
 	"proto":        "google.golang.org/protobuf/proto",
 	"pb":           "github.com/inelpandzic/imdgo/test/system/docs/pb",
+	"pgx":          "github.com/jackc/pgx/v5",
 	"redis":        "github.com/redis/go-redis/v9",
 	"rueidis":      "github.com/redis/rueidis",
 	"singleflight": "golang.org/x/sync/singleflight",
@@ -53,7 +55,7 @@ var imports = map[string]string{
 	"context": "context", "errors": "errors", "fmt": "fmt", "maps": "maps", "os": "os", "slices": "slices",
 	"sha256": "crypto/sha256", "strings": "strings", "sync": "sync", "testing": "testing", "time": "time",
 	"http": "net/http", "tls": "crypto/tls", "x509": "crypto/x509", "slog": "log/slog",
-	"signal": "os/signal", "syscall": "syscall", "log": "log", "template": "text/template",
+	"signal": "os/signal", "syscall": "syscall", "log": "log", "template": "text/template", "strconv": "strconv",
 }
 
 var (
