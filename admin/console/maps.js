@@ -87,7 +87,7 @@ function detail(m) {
         'dl.facts',
         [
           ['Expiry', expiryOf(m)],
-          ['Limit', limitsOf(m) || 'none'],
+          ['Limit', m.invalidation ? 'per instance' : limitsOf(m) || 'none'],
           ['When full', m.policy],
         ].map(([name, value]) => [h('dt', name), h('dd', value)]),
       ),

@@ -149,6 +149,10 @@ func TestOperatorRemovesAKeyOfAnInvalidationMap(t *testing.T) {
 		return nil
 	})
 	wantOutput(t, "maps", exitOK, "templates (invalidation)  int", "")
+	if code, _, stderr := command(t, "", "del", "-m", "templates", "7"); code == exitOK ||
+		!strings.Contains(stderr, "invalidate the tag imdgo.key/templates/KEY") {
+		t.Errorf("imdgo del: exit code %d, stderr %q; want an error that names the tag", code, stderr)
+	}
 	read()
 	wantOutput(t, "invalidate-tags imdgo.key/templates/7", exitOK, "", "")
 	read()

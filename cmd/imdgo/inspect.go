@@ -170,6 +170,9 @@ func expiryOf(m openapi.Map) string {
 }
 
 func limitOf(m openapi.Map) string {
+	if m.Invalidation {
+		return "per instance"
+	}
 	var limits []string
 	if m.MaxEntries > 0 {
 		limits = append(limits, withCommas(m.MaxEntries)+" entries")

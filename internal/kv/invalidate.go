@@ -136,6 +136,9 @@ func (s *Store) InvalidateTags(ctx context.Context, names []string) (applied boo
 	return applied, errs.Wrap(op, "", err)
 }
 
+// KeyTag returns the tag that all tracking entries of a key in an invalidation map have. Operators type it.
+func (m *Map) KeyTag(keyText string) string { return "imdgo.key/" + m.Name + "/" + keyText }
+
 // budgetPerKeyTag keeps the tags of [Map.InvalidateKeyTags] within a quarter of [pendingMemory.Limit]. Each takes up
 // to 16 bytes.
 const budgetPerKeyTag = 4 * 64 * 16

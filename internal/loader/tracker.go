@@ -105,10 +105,9 @@ func entryOptions(opts kv.MapOptions) kv.MapOptions {
 	return opts
 }
 
-// tagOf returns the tag that the tracking entries of key have on all nodes, and reports whether it is short enough to
-// be stored. Operators use its form; see docs/operating.md.
+// tagOf returns the tag of key, and reports whether it is short enough to be stored.
 func (t *Tracker) tagOf(key string) (tag string, isValid bool) {
-	tag = "imdgo.key/" + t.entries.loader.Name + "/" + value.KeyText(t.schema.KeyKind(), key)
+	tag = t.entries.loader.KeyTag(value.KeyText(t.schema.KeyKind(), key))
 	return tag, len(tag) <= kv.MaxTagLength
 }
 

@@ -129,6 +129,9 @@ func (m *Map) SetIfVersion(ctx context.Context, key string, old uint64, value []
 
 // Delete removes the entries under keys.
 func (m *Map) Delete(ctx context.Context, keys ...string) error {
+	if err := m.checkDeletable(); err != nil {
+		return m.kv.Wrap("deleting entries", err)
+	}
 	encoded := make([]kv.Key, len(keys))
 	for i, key := range keys {
 		var err error
@@ -143,10 +146,19 @@ func (m *Map) Delete(ctx context.Context, keys ...string) error {
 // DeleteIfVersion removes the entry under key if its version is old.
 func (m *Map) DeleteIfVersion(ctx context.Context, key string, old uint64) (deleted bool, err error) {
 	k, err := m.parseKey(key)
-	if err != nil {
+	if err := cmp.Or(m.checkDeletable(), err); err != nil {
 		return false, m.kv.Wrap("conditionally deleting entry", err)
 	}
 	return m.kv.DeleteIfVersion(forward.WaitForLeader(ctx), k, old)
+}
+
+// checkDeletable rejects an invalidation map, where deleting an entry would remove the value of only one node.
+func (m *Map) checkDeletable() error {
+	if !m.kv.Target.Type.IsInvalidation() {
+		return nil
+	}
+	return errs.Invalidf("each member has its own entries in an invalidation map: to remove KEY from all, "+
+		"invalidate the tag %s", m.kv.KeyTag("KEY"))
 }
 
 // Expire replaces the TTL of the entry under key.
