@@ -1,6 +1,7 @@
 package clock
 
 import (
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -214,31 +215,37 @@ func TestTimeContinuesFromPreviousLeader(t *testing.T) {
 	}
 }
 
-// The coarse clock stops when it is not read. The first read after a long pause must still use the correct
+// The coarse clock ticks only while reads are frequent. The first read after a long pause must still use the correct
 // time.
-func TestCoarseClockStopsWithoutReads(t *testing.T) {
+func TestCoarseClockNeedsFrequentReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := New(Default(), Hooks{})
 		c.sourceMayJump = false
 		c.set(int64(time.Hour))
-		for range 3 {
-			expiry := c.Now() + int64(time.Minute)
-			for range 10 {
-				if c.Passed(expiry) {
-					t.Error("Passed = true before the expiry")
+		expiry := c.Now() + int64(time.Minute)
+		coarseShare := func(reads int, gap time.Duration) float64 {
+			coarse := 0
+			for range reads {
+				if c.IsFarOff(expiry) {
+					coarse++
 				}
-				time.Sleep(time.Second / 2)
-				if coarse := c.coarse.Load(); c.Now()-coarse > int64(coarseTick) {
-					t.Errorf("coarse clock = %v, Now() = %v", time.Duration(coarse), time.Duration(c.Now()))
+				if c.Passed(expiry) || c.Now()-c.Coarse() > int64(coarseTick) {
+					t.Fatalf("Passed = %v, Coarse = %d, Now = %d", c.Passed(expiry), c.Coarse(), c.Now())
 				}
+				time.Sleep(gap)
 			}
-			time.Sleep(time.Hour)
-			if c.coarse.Load() != coarseStopped {
-				t.Error("the coarse clock ticks an hour after the last read")
-			}
-			if !c.Passed(expiry) {
-				t.Error("Passed = false an hour after the expiry")
-			}
+			return float64(coarse) / float64(reads)
+		}
+		if share := coarseShare(200_000, 10*time.Microsecond); share < 0.97 {
+			t.Errorf("%.2f of frequent reads used the coarse clock", share)
+		}
+		coarseShare(1000, time.Millisecond)
+		if share := coarseShare(5000, time.Millisecond); share > 0 {
+			t.Errorf("%.2f of rare reads used the coarse clock", share)
+		}
+		time.Sleep(time.Hour)
+		if !c.Passed(expiry) {
+			t.Error("Passed = false an hour after the expiry")
 		}
 	})
 }
@@ -251,6 +258,9 @@ func TestFarOffTimeHasNotPassed(t *testing.T) {
 		end := c.Now() + int64(5*time.Second)
 		precise := 0
 		for c.Now() < end {
+			for range 2 * minReads {
+				c.Passed(end)
+			}
 			if !c.IsFarOff(end) && !c.Passed(end) {
 				precise++
 			}
@@ -262,6 +272,47 @@ func TestFarOffTimeHasNotPassed(t *testing.T) {
 		c.Reset()
 		if c.IsFarOff(2 * end) {
 			t.Error("IsFarOff = true although the time is unknown")
+		}
+	})
+}
+
+// Bursts of concurrent reads start the coarse clock, and it stops in the pauses between them.
+func TestExpiryIsExactWhileTheCoarseClockStartsAndStops(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := New(Default(), Hooks{})
+		c.sourceMayJump = false
+		c.set(int64(time.Hour))
+		check := func() {
+			now := c.Now()
+			for _, offset := range []int64{-preciseWindow, -1, 0, 1, preciseWindow, 2 * preciseWindow} {
+				isPast := offset <= 0
+				if c.Passed(now+offset) != isPast || (isPast && c.IsFarOff(now+offset)) {
+					t.Errorf("wrong result for an expiry in %v; ticking: %v", time.Duration(offset), c.ticking.Load())
+				}
+			}
+		}
+		starts := 0
+		for step := 0; step < 400 && !t.Failed(); step++ {
+			wasTicking := c.ticking.Load()
+			var readers sync.WaitGroup
+			for range 4 {
+				readers.Go(check)
+				if step%60 == 0 {
+					readers.Go(func() {
+						for range minReads / 8 {
+							check()
+						}
+					})
+				}
+			}
+			readers.Wait()
+			if !wasTicking && c.ticking.Load() {
+				starts++
+			}
+			time.Sleep(coarseTick) // so the reads race with each tick, and with the last
+		}
+		if starts != 7 {
+			t.Errorf("the coarse clock has started %d times, want once for each of 7 bursts", starts)
 		}
 	})
 }

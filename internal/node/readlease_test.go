@@ -38,7 +38,9 @@ func TestReadLeaseAfterAPause(t *testing.T) {
 			source := new(pausedSource)
 			r := &Reads{metadata: metadata, clock: source}
 			r.freshness.advance(Moment{At: time.Now(), Elapsed: source.Elapsed() - test.age}, r.Resets())
-			metadata.Clock.CoarseElapsed() // starts the coarse clock
+			for range 4096 {
+				metadata.Clock.CoarseElapsed() // starts the coarse clock
+			}
 
 			*source = pausedSource{pause: test.pause}
 			if got := r.IsCurrent(test.bound); got != test.isCurrent {

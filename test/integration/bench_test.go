@@ -15,6 +15,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/clock"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/monitor"
 )
@@ -383,10 +384,14 @@ func BenchmarkLookups(b *testing.B) {
 	c, results := newSingleNode(b), make(roundResults)
 	m := open[int, record](b, c, "m", imdgo.TTL(time.Hour))
 	bounded := open[int, record](b, c, "m", imdgo.MaxStaleness(time.Second))
+	// A clock of another type never ticks, so each hit is like an infrequent one.
+	infrequent := open[int, record](b, newSingleNode(b, imdgo.WithClock(struct{ imdgo.Clock }{clock.Default()})), "m",
+		imdgo.TTL(time.Hour))
 	local, err := imdgo.OpenInvalidationMap[int, record](c, "local", imdgo.TTL(time.Hour))
 	ok(b, err)
 	for i := range 512 {
 		ok(b, m.Set(ctx, i, record{Owner: "Ada"}))
+		ok(b, infrequent.Set(ctx, i, record{Owner: "Ada"}))
 		_, err := local.GetOrLoad(ctx, i, func(context.Context, int) (record, error) { return record{Owner: "Ada"}, nil })
 		ok(b, err)
 	}
@@ -401,6 +406,7 @@ func BenchmarkLookups(b *testing.B) {
 	for b.Loop() {
 		get := took(func(key int) { m.Get(key) })
 		results.add("MaxStaleness:Get", took(func(key int) { bounded.Get(key) })/get)
+		results.add("infrequent-added-ns", (took(func(key int) { infrequent.Get(key) })-get)*1e9/(1<<21))
 		getOrLoad := took(func(key int) { _, _ = m.GetOrLoad(ctx, key, load) })
 		results.add("GetOrLoad:Get", getOrLoad/get)
 		results.add("InvalidationMap:Map", took(func(key int) { _, _ = local.GetOrLoad(ctx, key, load) })/getOrLoad)
