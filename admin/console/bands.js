@@ -84,7 +84,7 @@ function timeAxis() {
   const out = []
   for (let t = Math.ceil((end - seconds) / tick) * tick; t < end; t += tick) {
     const left = ((t - end + seconds) / seconds) * 100
-    if (left > 3 && left < 97) out.push(h('span', { key: t, style: `left:${left}%` }, clock(t * 1000, false)))
+    if (left > 3 && left < 97) out.push(h('span', { key: t, style: `left:${left}%` }, clock(t * 1000, tick < 60)))
   }
   return h('div.times', { 'aria-hidden': 'true' }, out)
 }

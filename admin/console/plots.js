@@ -210,7 +210,7 @@ function draw(canvas, p, colors) {
   g.fillStyle = colors.text3
   const distance = tick * Math.ceil(60 / ((tick / seconds) * width)) // at least 60 pixels
   for (let t = Math.ceil((end - seconds) / distance) * distance; t < end; t += distance)
-    if (x(t) > 18 && x(t) < width - 18) g.fillText(clock(t * 1000, false), x(t), height - 2)
+    if (x(t) > 24 && x(t) < width - 24) g.fillText(clock(t * 1000, tick < 60), x(t), height - 2)
   g.setLineDash([2, 3])
   for (const e of marks())
     if (e.at / 1000 > end - seconds)

@@ -44,10 +44,22 @@ export function read() {
   return before !== [state.page, state.q.map, state.q.key].join('\n')
 }
 
-/** rangeName returns the selected range. The default is the shortest one that covers the member's whole history. */
-export const rangeName = () =>
-  Object.hasOwn(RANGES, state.q.range ?? '') ? state.q.range : (Object.keys(RANGES).find(name => RANGES[name].seconds > state.age) ?? '1h')
-export const range = () => RANGES[rangeName()]
+/** FIRST_RANGES fit a history that would leave most of the shortest selectable range blank. */
+const FIRST_RANGES = [
+  { seconds: 15, step: 1, tick: 5 },
+  { seconds: 30, step: 1, tick: 10 },
+  { seconds: 60, step: 1, tick: 15 },
+  { seconds: 120, step: 1, tick: 30 },
+]
+
+/** range returns the selected range. The default is the shortest one that covers the member's whole history. */
+export const range = () =>
+  Object.hasOwn(RANGES, state.q.range ?? '')
+    ? RANGES[state.q.range]
+    : ([...FIRST_RANGES, ...Object.values(RANGES)].find(r => r.seconds > state.age) ?? RANGES['1h'])
+
+/** rangeName returns the key of the current range in RANGES, if it has one. */
+export const rangeName = () => Object.keys(RANGES).find(name => RANGES[name] === range())
 
 /** selectedTime returns the time that all plots show, or 0 for the current time. */
 export const selectedTime = () => state.hover || Number(state.q.at) || 0

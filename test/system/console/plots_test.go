@@ -43,6 +43,17 @@ func repeat(t *testing.T, f func(ctx context.Context, i int)) {
 	})
 }
 
+// A time axis with seconds spans at most two minutes.
+func TestRangeFitsAShortHistory(t *testing.T) {
+	const showsSeconds = `/^\d\d:\d\d:\d\d$/.test(document.querySelector('.times span')?.textContent)`
+	const isSelected = `document.querySelector('[aria-label="Time range"] [aria-current]') !== null`
+	p := browse(t, serveConsole(t, imdgotest.NewCluster(t, 1).Node("n1").Cache), 1440, 900)
+	p.open("#members")
+	p.waitFor(showsSeconds + " && !(" + isSelected + ")")
+	p.click("5 min")
+	p.waitFor("!" + showsSeconds + " && " + isSelected)
+}
+
 // One member serves the page, another loads, and the third invalidates.
 func TestOverviewPlotsLoadsAndInvalidations(t *testing.T) {
 	c := imdgotest.NewCluster(t, 3)
