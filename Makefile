@@ -150,6 +150,8 @@ CHAOS_SEED := 1
 .PHONY: chaos
 chaos: ## Inject faults into clusters for CHAOS_TIME, and check every response
 	go -C test/system/chaos run . -seed $(CHAOS_SEED) -for $(CHAOS_TIME)
+	@# Seeds that end in 50 to 74 use invalidation maps, and a short search may not reach them.
+	go -C test/system/chaos run . -workloads freshness,invalidations,tags -seed 50 -count 10
 ifeq ($(shell uname),Linux)
 	@# Real processes: seed 1 uses data directories, and seed 7 does not.
 	go -C test/system/chaos run . -place real -seed 1 -count 1 -for 2m

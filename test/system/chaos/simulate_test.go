@@ -20,16 +20,18 @@ func TestRegistersAreLinearizableDuringFaults(t *testing.T) {
 
 // The conditions of the guarantee against stale values must leave reads to judge, even while nodes are killed.
 func TestStaleValueChecksAreNotVacuous(t *testing.T) {
-	p := newPlan(1, []string{workload.Freshness})
-	p.FaultFilter = "between a commit"
-	r := simulateOnce(t, p)
-	if r.Violation != nil {
-		t.Fatalf("%s\n%s", r.Violation.Text, strings.Join(r.Violation.Calls, "\n"))
-	}
-	for _, verdict := range []string{workload.JudgedHealthy, workload.JudgedAwaited, workload.JudgedLate,
-		workload.JudgedLost, workload.JudgedClient, workload.JudgedClientApplied} {
-		if r.Judged[verdict] == 0 {
-			t.Errorf("no read was %s: %v", verdict, r.Judged)
+	for kind, seed := range map[string]uint64{"Map": 1, "InvalidationMap": 52} {
+		p := newPlan(seed, []string{workload.Freshness})
+		p.FaultFilter = "between a commit"
+		r := simulateOnce(t, p)
+		if r.Violation != nil {
+			t.Fatalf("%s: %s\n%s", kind, r.Violation.Text, strings.Join(r.Violation.Calls, "\n"))
+		}
+		for _, verdict := range []string{workload.JudgedHealthy, workload.JudgedAwaited, workload.JudgedLate,
+			workload.JudgedLost, workload.JudgedClient, workload.JudgedClientApplied} {
+			if r.Judged[verdict] == 0 {
+				t.Errorf("%s: no read was %s: %v", kind, verdict, r.Judged)
+			}
 		}
 	}
 }

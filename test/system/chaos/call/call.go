@@ -205,22 +205,26 @@ type Value struct {
 	Padding []byte
 }
 
+// loadingMap is a map of any kind.
+type loadingMap interface {
+	GetOrLoad(ctx context.Context, key string, load func(context.Context, string) (Value, error),
+		opts ...imdgo.WriteOption) (Value, error)
+	GetOrLoadMany(ctx context.Context, keys []string, load loadManyFunc,
+		opts ...imdgo.WriteOption) (map[string]Value, error)
+	Invalidate(ctx context.Context, keys ...string) error
+	InvalidateAll(ctx context.Context) error
+}
+
 // anyMap is a replicated or partitioned map.
 type anyMap interface {
 	updater[Value]
 	GetEntry(ctx context.Context, key string, opts ...imdgo.ReadOption) (imdgo.Entry[Value], error)
-	GetOrLoad(ctx context.Context, key string, load func(context.Context, string) (Value, error),
-		opts ...imdgo.WriteOption) (Value, error)
-	GetOrLoadMany(ctx context.Context, keys []string, load func(context.Context, []string) (map[string]Value, error),
-		opts ...imdgo.WriteOption) (map[string]Value, error)
 	Set(ctx context.Context, key string, value Value, opts ...imdgo.WriteOption) error
 	SetMany(ctx context.Context, values map[string]Value, opts ...imdgo.WriteOption) error
 	SetIfAbsent(ctx context.Context, key string, value Value, opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
 	SetIfVersion(ctx context.Context, key string, old imdgo.Version, value Value,
 		opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
 	Delete(ctx context.Context, keys ...string) error
-	Invalidate(ctx context.Context, keys ...string) error
-	InvalidateAll(ctx context.Context) error
 	Clear(ctx context.Context) error
 	DeleteIfVersion(ctx context.Context, key string, old imdgo.Version) (bool, error)
 	GetAndDelete(ctx context.Context, key string) (Value, bool, error)
@@ -304,6 +308,8 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 		return nil
 	case Update, Increment:
 		return c.update(ctx, req, res)
+	case Load, LoadMany, Prime, Invalidate, InvalidateAll:
+		return c.loadOrInvalidate(ctx, req, res)
 	}
 	m, err := open[Value, anyMap](c, req.Map)
 	if err != nil {
@@ -353,24 +359,34 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 		res.Value = value.N
 	case Clear:
 		return m.Clear(ctx)
-	case Load, LoadMany:
-		return c.load(ctx, m, req, res)
-	case Prime:
-		return prime(ctx, m, req)
 	case GetMany:
 		return getMany(ctx, m, req, res)
-	case Invalidate:
-		err = m.Invalidate(ctx, req.Keys...)
-		res.Pending = c.cache.Stats().PendingInvalidations
-	case InvalidateAll:
-		err = m.InvalidateAll(ctx)
-		res.Pending = c.cache.Stats().PendingInvalidations
 	case Rewrite:
 		return rewrite(ctx, m, req.Keys[0])
 	case Watch:
 		return c.watch(m.(*imdgo.Map[string, Value]), req, res)
 	}
 	res.Version = uint64(version)
+	return err
+}
+
+// loadOrInvalidate makes the calls that all kinds of maps have.
+func (c *Caller) loadOrInvalidate(ctx context.Context, req *Call, res *Result) error {
+	m, err := c.openLoading(req.Map)
+	if err != nil {
+		return err
+	}
+	switch req.Kind {
+	case Load, LoadMany:
+		return c.load(ctx, m, req, res)
+	case Prime:
+		return prime(ctx, m, req)
+	case Invalidate:
+		err = m.Invalidate(ctx, req.Keys...)
+	case InvalidateAll:
+		err = m.InvalidateAll(ctx)
+	}
+	res.Pending = c.cache.Stats().PendingInvalidations
 	return err
 }
 

@@ -97,7 +97,7 @@ func (d *database) takeLookups() []Lookup {
 }
 
 // load calls GetOrLoad or GetOrLoadMany, and reports the queries.
-func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) error {
+func (c *Caller) load(ctx context.Context, m loadingMap, req *Call, res *Result) error {
 	var loaded atomic.Bool // the function may run after the call has returned
 	values, err := getOrLoad(ctx, m, req, func(ctx context.Context, keys []string) (map[string]Value, error) {
 		loaded.Store(true)
@@ -118,7 +118,7 @@ func (c *Caller) load(ctx context.Context, m anyMap, req *Call, res *Result) err
 }
 
 // prime makes as many loads as a node needs to judge whether those of a map are quick. They cache nothing.
-func prime(ctx context.Context, m anyMap, req *Call) error {
+func prime(ctx context.Context, m loadingMap, req *Call) error {
 	var failures [16]error
 	var loads sync.WaitGroup
 	for i := range failures {
@@ -137,16 +137,23 @@ func prime(ctx context.Context, m anyMap, req *Call) error {
 	return cmp.Or(failures[:]...)
 }
 
+// A loadManyFunc is the load function of GetOrLoadMany.
+type loadManyFunc = func(context.Context, []string) (map[string]Value, error)
+
+// loadOne converts load to the load function of GetOrLoad.
+func loadOne(load loadManyFunc) func(context.Context, string) (Value, error) {
+	return func(ctx context.Context, key string) (Value, error) {
+		values, err := load(ctx, []string{key})
+		return values[key], err
+	}
+}
+
 // getOrLoad calls GetOrLoad or GetOrLoadMany, depending on req.Kind.
-func getOrLoad(ctx context.Context, m anyMap, req *Call,
-	load func(context.Context, []string) (map[string]Value, error)) (map[string]Value, error) {
+func getOrLoad(ctx context.Context, m loadingMap, req *Call, load loadManyFunc) (map[string]Value, error) {
 	if req.Kind == LoadMany {
 		return m.GetOrLoadMany(ctx, req.Keys, load)
 	}
-	v, err := m.GetOrLoad(ctx, req.Keys[0], func(ctx context.Context, key string) (Value, error) {
-		values, err := load(ctx, []string{key})
-		return values[key], err
-	})
+	v, err := m.GetOrLoad(ctx, req.Keys[0], loadOne(load))
 	return map[string]Value{req.Keys[0]: v}, err
 }
 
@@ -187,7 +194,7 @@ func readRows(ctx context.Context, req *Call, keys []string) (map[string]Value, 
 // reports as a [Lookup]. A page has the older of their versions.
 func (c *Caller) buildPages(ctx context.Context, name string, nested *Call) (map[string]Value, error) {
 	version := DatabaseVersion()
-	source, err := open[Value, anyMap](c, nested.Map)
+	source, err := c.openLoading(nested.Map)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,9 @@ import (
 const (
 	// Partitioned is a partitioned map, and the name prefix of all other partitioned maps.
 	Partitioned = "partitioned"
-	// Evictable is the only map from which entries may be evicted.
+	// Invalidation is the name prefix of all invalidation maps. They hold rows or pages.
+	Invalidation = "invalidation "
+	// Evictable is the only map from which entries may be evicted, except for invalidation maps.
 	Evictable = "evictable"
 	// Idle is opened with MaxIdle.
 	Idle = "idle"
@@ -27,15 +29,18 @@ const (
 	BoundedRows = "bounded rows"
 	// RefreshedRows is Rows with the option RefreshAfter.
 	RefreshedRows = "refreshed rows"
+	// FewRows is Rows with a MaxEntries below the number of its keys. It has the prefix Invalidation.
+	FewRows = "few rows"
 	// Pages caches values that are built from the entry of [Rows] with the same key; see [SourceOf].
 	Pages = "pages"
-	// CrossedPages is Pages that are built from the other kind of map: replicated from partitioned, and vice versa.
+	// CrossedPages is Pages that are built from a partitioned map, or if they are in one, from a replicated map.
 	CrossedPages = "crossed " + Pages
-	// Tagged is the name prefix of maps whose entries are tagged by [TagsOf]. In the name of a partitioned map,
-	// it comes after the prefix Partitioned.
+	// MixedPages is Pages that are built from an invalidation map, or if they are in one, from a replicated map.
+	MixedPages = "mixed " + Pages
+	// Tagged is the name prefix of maps whose entries are tagged by [TagsOf]. It comes after the prefix Partitioned
+	// or Invalidation.
 	Tagged = "tagged "
-	// Lasting is the name prefix of maps whose entries outlast a run, in any release. It comes after the prefixes
-	// Partitioned and Tagged.
+	// Lasting is the name prefix of maps whose entries outlast a run, in any release. It comes after all other prefixes.
 	Lasting = "lasting "
 	// Awaited is opened with WaitForAll. It has the prefix Lasting.
 	Awaited = "awaited"
@@ -51,6 +56,8 @@ const (
 	MaxStaleness = time.Second
 	// LongMaxStaleness replaces MaxStaleness in a map with the prefix [Lasting].
 	LongMaxStaleness = 90 * time.Second
+	// maxFewRows is the value of [imdgo.MaxEntries] for the map [FewRows].
+	maxFewRows = 3
 	// rowTTL is the TTL of the map [RefreshedRows].
 	rowTTL = 3 * time.Second
 	// RowRefreshAfter is the value of [imdgo.RefreshAfter] for the map [RefreshedRows].
@@ -59,6 +66,14 @@ const (
 
 // IsPartitioned reports whether the named map is partitioned.
 func IsPartitioned(name string) bool { return strings.HasPrefix(name, Partitioned) }
+
+// IsInvalidationMap reports whether the named map is an [imdgo.InvalidationMap].
+func IsInvalidationMap(name string) bool { return strings.HasPrefix(name, Invalidation) }
+
+// withoutKind returns a name without the prefix Partitioned or Invalidation.
+func withoutKind(name string) string {
+	return strings.TrimPrefix(strings.TrimPrefix(name, Partitioned), Invalidation)
+}
 
 func isLasting(name string) bool { return strings.Contains(name, Lasting) }
 
@@ -74,19 +89,27 @@ func CachesRows(name string) bool {
 
 // SourceOf returns the map that the load function of the named map reads, if that is a map of pages.
 func SourceOf(name string) (source string, ok bool) {
-	prefix, isCrossed := strings.CutSuffix(name, CrossedPages)
 	switch {
-	case isCrossed && IsPartitioned(name):
-		return strings.TrimPrefix(prefix, Partitioned) + Rows, true
-	case isCrossed:
-		return Partitioned + prefix + Rows, true
+	case strings.HasSuffix(name, CrossedPages):
+		return otherRows(strings.TrimSuffix(name, CrossedPages), Partitioned), true
+	case strings.HasSuffix(name, MixedPages):
+		return otherRows(strings.TrimSuffix(name, MixedPages), Invalidation), true
 	}
-	prefix, ok = strings.CutSuffix(name, Pages)
+	prefix, ok := strings.CutSuffix(name, Pages)
 	return prefix + Rows, ok
 }
 
+// otherRows returns the rows of the given kind for a map with the given prefixes. If that map is of this kind itself,
+// it returns the replicated rows.
+func otherRows(prefixes, kind string) string {
+	if strings.HasPrefix(prefixes, kind) {
+		return withoutKind(prefixes) + Rows
+	}
+	return kind + withoutKind(prefixes) + Rows
+}
+
 // NestsInCache reports whether the load function of the named map makes a call that uses the cache. That is so only if
-// both maps are replicated.
+// neither map is partitioned.
 func NestsInCache(name string) bool {
 	source, isPage := SourceOf(name)
 	return isPage && !IsPartitioned(name) && !IsPartitioned(source)
@@ -103,8 +126,12 @@ func TagsOf(name, key string) []string {
 
 // mapOptions returns the options with which the release opens the named map.
 func (r Release) mapOptions(name string) []imdgo.MapOption {
-	base, tagged := strings.CutPrefix(strings.TrimPrefix(name, Partitioned), Tagged)
+	base, tagged := strings.CutPrefix(withoutKind(name), Tagged)
 	opts := baseOptions(base)
+	if IsInvalidationMap(name) {
+		opts = invalidationMapOptions(base)
+		r.Schema = 0 // it takes no SchemaVersion
+	}
 	if !CachesRows(name) {
 		return opts
 	}
@@ -123,7 +150,7 @@ func (r Release) mapOptions(name string) []imdgo.MapOption {
 	return opts
 }
 
-// baseOptions returns the options of a map whose name has neither of the prefixes Partitioned and Tagged.
+// baseOptions returns the options of a replicated or partitioned map, given its name without Partitioned and Tagged.
 func baseOptions(name string) []imdgo.MapOption {
 	switch name {
 	case Evictable:
@@ -146,7 +173,21 @@ func baseOptions(name string) []imdgo.MapOption {
 	return []imdgo.MapOption{imdgo.NoEviction}
 }
 
-// open returns a map with values of type V. M is an interface that both kinds of maps implement.
+// invalidationMapOptions is baseOptions for an invalidation map. Only FewRows evicts values, because an eviction would
+// mask a lost invalidation.
+func invalidationMapOptions(name string) []imdgo.MapOption {
+	switch name {
+	case FewRows, Lasting + FewRows:
+		return []imdgo.MapOption{imdgo.MaxEntries(maxFewRows)}
+	case BoundedRows:
+		return []imdgo.MapOption{imdgo.MaxStaleness(MaxStaleness)}
+	case Lasting + BoundedRows:
+		return []imdgo.MapOption{imdgo.MaxStaleness(LongMaxStaleness)}
+	}
+	return nil
+}
+
+// open returns a replicated or partitioned map with values of type V. M is an interface that both implement.
 func open[V, M any](c *Caller, name string) (zero M, err error) {
 	m, ok := c.maps.Load(name)
 	if ok {

@@ -19,7 +19,8 @@ import (
 // that no node loads it a minute after the commit, whatever became of the invalidation. The conditions of both are
 // judged from the [FaultLog], and from probes: linearizable reads that also report the node's cluster.
 //
-// A third of the changes are made in client mode, which only the first check covers; see clientmode.go.
+// A third of the changes are made in client mode, which only the first check covers; see clientmode.go. Some runs
+// use invalidation maps; see invalidationmaps.go.
 //
 // The workload tolerates the loss of all entries, and a split brain.
 type freshness struct {
@@ -72,19 +73,34 @@ func (w *freshness) maps(c *Client) []string {
 	run := c.recorder.run
 	r := rand.New(rand.NewPCG(run.Seed, 0))
 	prefix := call.Lasting
-	names := []string{prefix + call.Rows, call.Tagged + prefix + call.Rows,
-		fmt.Sprint(prefix, cleared, c.IntN(clearedMaps), " ", call.Rows), prefix + call.RefreshedRows}
+	clearedRows := fmt.Sprint(prefix, cleared, c.IntN(clearedMaps), " ", call.Rows)
 	hasPartitions := r.IntN(4) == 0
+	hasSlowMaps := r.IntN(4) == 0 && run.InProcess
+	if c.usesInvalidationMaps() {
+		return lastingInvalidationMaps(clearedRows, hasPartitions, hasSlowMaps)
+	}
+	names := []string{prefix + call.Rows, call.Tagged + prefix + call.Rows, clearedRows, prefix + call.RefreshedRows}
 	if hasPartitions {
 		names = append(names, withPrefix(call.Partitioned, names)...)
 	}
 	if hasPartitions && run.InProcess {
 		names = append(names, prefix+call.CrossedPages, call.Partitioned+prefix+call.CrossedPages)
 	}
-	if r.IntN(4) == 0 && run.InProcess {
+	if hasSlowMaps {
 		names = append(names, prefix+call.Pages, call.Tagged+prefix+call.Pages, prefix+call.BoundedRows)
 	}
 	return names
+}
+
+// lastingInvalidationMaps is [freshness.maps] for a run with invalidation maps.
+func lastingInvalidationMaps(clearedRows string, hasPartitions, hasSlowMaps bool) []string {
+	prefix := call.Lasting
+	names := []string{prefix + call.Rows, call.Tagged + prefix + call.Rows, clearedRows, prefix + call.FewRows}
+	if !hasSlowMaps {
+		return withPrefix(call.Invalidation, names)
+	}
+	names = append(names, prefix+call.Pages, call.Tagged+prefix+call.Pages, prefix+call.BoundedRows)
+	return append(withPrefix(call.Invalidation, names), mixedPageMaps(prefix, hasPartitions)...)
 }
 
 // write adds rows, and changes most of them. It slows down, so that a long run does not have too many.

@@ -12,7 +12,7 @@ import (
 // invalidations uses the cache as most services do: GetOrLoad in front of a database, and Invalidate
 // after each commit. See [call.DatabaseVersion] for the database. The maps are plain, bounded by MaxStaleness,
 // refreshed, or built from another map. Some queries hang. In some runs, the processes differ in the options of
-// these maps; see [call.Release].
+// these maps; see [call.Release]. Other runs use invalidation maps; see invalidationmaps.go.
 //
 // staleness.go checks safety: no lookup returns a value that an invalidation rules out. progress.go
 // checks that calls return in time, that the database gets no more queries than necessary, and that nothing
@@ -43,10 +43,14 @@ func (w *invalidations) Clients() []func(*Client) {
 	return []func(*Client){w.commit, w.commit, w.load, w.load, w.loadHotKey, w.loadHungKey, w.scan, prime}
 }
 
-// maps returns the names of the maps in use. A tag applies to both replicated and partitioned maps, so a
-// tagged run with partitions uses both.
+// maps returns the names of the maps in use. A tag applies to all kinds of maps, so a tagged run with partitions or
+// invalidation maps uses two kinds.
 func (w *invalidations) maps(c *Client) []string {
 	switch {
+	case !w.tagged && c.usesInvalidationMaps():
+		return append(withPrefix(call.Invalidation, invalidationRowMaps), mixedPageMaps("", c.usesPartitions())...)
+	case c.usesInvalidationMaps():
+		return append([]string{c.maybePartitioned(call.Tagged + call.Rows)}, taggedInvalidationMaps...)
 	case !w.tagged && c.usesPartitions():
 		return append(withPrefix(call.Partitioned, rowMaps), call.CrossedPages, call.Partitioned+call.CrossedPages)
 	case !w.tagged:
@@ -207,10 +211,13 @@ func (w *invalidations) loadHungKey(c *Client) {
 // scan reads the map with MaxStaleness on all nodes, frequently enough to detect a read lease that lasts
 // too long.
 func (w *invalidations) scan(c *Client) {
-	req := call.Call{Kind: call.GetMany, Map: c.maybePartitioned(call.BoundedRows), Keys: w.keys(),
-		Timeout: maxQueryTime}
+	name := call.BoundedRows
 	if w.tagged {
-		req.Map = c.maybePartitioned(call.Tagged + call.BoundedRows)
+		name = call.Tagged + name
+	}
+	req := call.Call{Kind: call.GetMany, Map: c.maybePartitioned(name), Keys: w.keys(), Timeout: maxQueryTime}
+	if c.usesInvalidationMaps() {
+		req.Map = call.Invalidation + name
 	}
 	for c.Next() && c.pause(c.upTo(50*time.Millisecond)) {
 		for _, node := range c.recorder.run.Cluster.Names() {

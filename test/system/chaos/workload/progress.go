@@ -172,6 +172,9 @@ func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *V
 		}
 		during := slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool { return e.To < from || e.From > to })
 		for k, n := range counts {
+			if strings.HasSuffix(k.mapName, call.FewRows) { // a local cache would evict the key too
+				continue
+			}
 			// Allow one extra query: a load that started before the outage does not cache its result.
 			limit := 2 + int((to-from)/localLifetime(k.mapName))
 			own := slices.DeleteFunc(slices.Clone(during), func(e *Event) bool {

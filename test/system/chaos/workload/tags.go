@@ -16,6 +16,9 @@ var joinKeys = []string{"0", "0+1", "1+2", "2+3+4", "4+5", "5"}
 // taggedMaps lists the replicated maps with tags, followed by the partitioned ones.
 var taggedMaps = slices.Concat(withPrefix(call.Tagged, rowMaps), withPrefix(call.Partitioned+call.Tagged, rowMaps))
 
+// taggedInvalidationMaps lists the invalidation maps with tags.
+var taggedInvalidationMaps = withPrefix(call.Invalidation+call.Tagged, invalidationRowMaps)
+
 func withPrefix(prefix string, names []string) (prefixed []string) {
 	for _, name := range names {
 		prefixed = append(prefixed, prefix+name)
@@ -36,8 +39,9 @@ func byTags(c *Client, name string, keys []string) call.Call {
 // taggedWith returns the entries that have any of the tags.
 func taggedWith(tags []string) (entries []mapKey) {
 	isInvalidated := func(tag string) bool { return slices.Contains(tags, tag) }
+	names := slices.Concat(taggedMaps, taggedInvalidationMaps)
 	for _, key := range joinKeys {
-		for _, name := range taggedMaps {
+		for _, name := range names {
 			if slices.ContainsFunc(call.TagsOf(name, key), isInvalidated) {
 				entries = append(entries, mapKey{name, key})
 			}

@@ -364,9 +364,12 @@ const finalTimeout = CacheTimeout
 // more calls with an unknown outcome.
 var timeouts = []time.Duration{20 * time.Millisecond, 200 * time.Millisecond, 2 * time.Second, 5 * time.Second}
 
-// Do makes a call on a node and records it. It returns nil if the node is not running.
+// Do makes a call on a node and records it; see also forInvalidationMap. It returns nil if the node is not running.
 func (c *Client) Do(node string, req call.Call) *Event {
 	run := c.recorder.run
+	if call.IsInvalidationMap(req.Map) {
+		req = forInvalidationMap(req)
+	}
 	if req.Timeout == 0 {
 		req.Timeout = timeouts[c.IntN(len(timeouts))]
 		if !run.InProcess { // waiting in real time slows the run down without finding bugs
