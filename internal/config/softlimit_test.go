@@ -160,7 +160,9 @@ func TestNoSoftLimit(t *testing.T) {
 			c.Setenv("GOMEMLIMIT", "off")
 			c.start()
 		},
-		"in client mode":       func(c *container) { c.start(imdgo.WithClientMode(), imdgo.WithMembers("127.0.0.1:1")) },
+		"in client mode": func(c *container) {
+			c.start(imdgo.WithClientMode(), imdgo.WithMembers("127.0.0.1:1"))
+		},
 		"with WithMemoryBytes": func(c *container) { c.start(imdgo.WithMemoryBytes(64 * mib)) },
 		"in a test cluster": func(c *container) {
 			imdgotest.NewCluster(c.T, 1, imdgotest.WithCacheOptions(imdgo.WithMemoryPercent(20)))

@@ -117,7 +117,7 @@ func (t *Tracker) Invalidate(ctx context.Context, keys []string) error {
 	tags := make([]string, 0, len(keys))
 	for _, key := range keys {
 		if s := t.slots.find(key); s != nil {
-			l.group.Forget(l.Name, s.entryKey) // so that no caller waits for a running load, which its tag would discard
+			l.group.Forget(l.Name, s.entryKey) // or callers would wait for a load that the tag discards
 		}
 		if tag, isValid := t.tagOf(key); isValid { // otherwise nothing is cached under the key
 			tags = append(tags, tag)

@@ -349,8 +349,8 @@ func TestInvalidValuesAreReleased(t *testing.T) {
 
 func TestTTLFuncDecidesHowLongAValueStays(t *testing.T) {
 	run(t, 1, func(f *fixture) {
-		keyAsSeconds := imdgo.TTLFunc(func(key int, _ *compiled) time.Duration { return time.Duration(key) * time.Second })
-		m, c := f.openCompiled(keyAsSeconds, imdgo.MaxEntries(2))[0], newCompiler(0)
+		seconds := func(key int, _ *compiled) time.Duration { return time.Duration(key) * time.Second }
+		m, c := f.openCompiled(imdgo.TTLFunc(seconds), imdgo.MaxEntries(2))[0], newCompiler(0)
 		f.equal("first queries", f.queriesToRead(3, c, m), 3)
 		f.equal("queries of the rejected key, which evicts no other", f.queriesToRead(3, c, m), 1)
 		time.Sleep(1500 * ms)

@@ -392,7 +392,7 @@ func BenchmarkLookups(b *testing.B) {
 	for i := range 512 {
 		ok(b, m.Set(ctx, i, record{Owner: "Ada"}))
 		ok(b, infrequent.Set(ctx, i, record{Owner: "Ada"}))
-		_, err := local.GetOrLoad(ctx, i, func(context.Context, int) (record, error) { return record{Owner: "Ada"}, nil })
+		_, err := local.GetOrLoad(ctx, i, func(context.Context, int) (record, error) { return record{}, nil })
 		ok(b, err)
 	}
 	took := func(lookup func(key int)) float64 {

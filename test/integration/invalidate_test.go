@@ -311,7 +311,8 @@ func TestInvalidateTakesWhatDeleteRejects(t *testing.T) {
 			ok(t, m[0].SetMany(ctx, map[string]int{"first": 1, "last": 1, "other": 1}))
 			ok(t, m[0].Invalidate(ctx, slices.Concat([]string{"first"}, keys, []string{"last"})...))
 			eventually(t, "nothing is pending", func() bool { return pendingCount(s.Node("n1")) == 0 })
-			for key, want := range map[string]error{"first": imdgo.ErrNotFound, "last": imdgo.ErrNotFound, "other": nil} {
+			wanted := map[string]error{"first": imdgo.ErrNotFound, "last": imdgo.ErrNotFound, "other": nil}
+			for key, want := range wanted {
 				if _, err := m[1].GetEntry(ctx, key, imdgo.Linearizable); !errors.Is(err, want) {
 					t.Errorf("after invalidating %d keys, %q has the error %v, want %v", len(keys), key, err, want)
 				}

@@ -155,7 +155,8 @@ func TestMaxBytesAboveTheRoomForEntriesIsLogged(t *testing.T) {
 		ok(t, client.Close())
 		ok(t, c.Close())
 		const event = "event=max_bytes_too_high"
-		if output.count(event) != 2 || output.count(event+" map=sessions") != 1 || output.count(event+" map=keys") != 1 {
+		namesBoth := output.count(event+" map=sessions") == 1 && output.count(event+" map=keys") == 1
+		if output.count(event) != 2 || !namesBoth {
 			t.Errorf("want one warning each for the maps sessions and keys:\n%s", &output)
 		}
 	})
