@@ -58,6 +58,10 @@ func (r ResolvingNetwork) Dial(ctx context.Context, addr string) (nc net.Conn, e
 	if _, isTCP := r.Network.(TCP); len(ips) == 0 && !isTCP {
 		return r.Network.Dial(ctx, addr) // a test network may resolve the name itself
 	}
+	if len(ips) == 0 && errors.Is(classifyDialError(err), ErrRefused) {
+		// The DNS server has refused the connection. The caller must not conclude that the host's process has exited.
+		return nil, &net.DNSError{Err: err.Error(), Name: host}
+	}
 	for _, ip := range ips {
 		nc, err = r.Network.Dial(ctx, net.JoinHostPort(ip.String(), port))
 		if err == nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"os"
 	"syscall"
 	"testing"
@@ -41,5 +42,17 @@ func TestDialClassifiesRefusedConnections(t *testing.T) {
 		if got := errors.Is(err, transport.ErrRefused); got != test.want {
 			t.Errorf("%s: errors.Is(%v, ErrRefused) = %t, want %t", name, err, got, test.want)
 		}
+	}
+}
+
+// A host that refuses connections counts as stopped, and its peer may then continue alone.
+func TestRefusalOfTheDNSServerIsNotTheHosts(t *testing.T) {
+	network := transport.ResolvingNetwork{
+		Network: transport.TCP{},
+		Lookup:  func(context.Context, string) ([]netip.Addr, error) { return nil, syscall.ECONNREFUSED },
+	}
+	_, err := network.Dial(t.Context(), "host:6701")
+	if !errors.As(err, new(*net.DNSError)) || errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("got %#v, want a DNS error that is no refusal", err)
 	}
 }
