@@ -102,11 +102,16 @@ func WithAdvertiseAddr(addr string) Option {
 }
 
 // WithMinInstances sets the smallest number of instances that you run: the replicas of a Deployment, or the minimum
-// of an autoscaler. DNS discovery requires it; see [WithMembers]. With a static list or no members, it has no effect.
-// Use the same value on all instances.
+// of an autoscaler. It takes n/2 + 1 instances to bootstrap a cluster, or to resume one that has lost its quorum. DNS
+// discovery requires the option; see [WithMembers]. Use the same value on all instances.
 //
-// It takes n/2 + 1 instances to bootstrap a cluster, or to resume one that has lost its quorum. If you run two, and
-// the survivor of a crash must accept writes, use WithMinInstances(1); see docs/kubernetes.md.
+// With a static list, a value below its length lets the instances continue without the hosts that refuse connections.
+// For example, the survivor of a crash on one of two hosts accepts writes again after about 5 seconds:
+//
+//	imdgo.New(imdgo.WithMembers("app1", "app2"), imdgo.WithMinInstances(1), imdgo.WithSecret(secret))
+//
+// In return, a firewall that rejects connections can split the two; see "Two hosts" in docs/configuration.md. With a
+// static list and [WithDataDir], the option has no effect, and [New] logs a warning.
 func WithMinInstances(n int) Option {
 	return option(func(s *config.Config) error {
 		if n < 1 {

@@ -67,6 +67,7 @@ func (c *Config) Validate() error {
 	}
 	c.LogQueue = logqueue.New(c.logSink())
 	c.Logger = c.LogQueue.Logger()
+	c.warnOfIgnoredMinimum()
 	return nil
 }
 

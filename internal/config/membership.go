@@ -38,13 +38,32 @@ func (c *Config) checkMinInstances() error {
 	return nil
 }
 
-// bootstrapQuorum returns the number of nodes that DNS discovery needs to form a cluster. It returns 0 for a static
-// list, whose length decides that.
+// bootstrapQuorum returns the number of nodes that are needed to form a cluster, or 0 if the length of a static list
+// decides that.
+//
+// With data directories, it always does. Suppose that two hosts are down, and one gets a new disk. If that one could
+// bootstrap alone, its empty cluster would replace the entries on the other's disk.
 func (c *Config) bootstrapQuorum() int {
-	if !c.usesDNS() {
+	isElasticList := c.mayRunFewerThanListed() && c.DataDir == ""
+	if !c.usesDNS() && !isElasticList {
 		return 0
 	}
 	return c.Membership.MinInstances/2 + 1
+}
+
+// mayRunFewerThanListed reports whether the minimum number of instances is below the length of a static list.
+func (c *Config) mayRunFewerThanListed() bool {
+	minimum := c.Membership.MinInstances
+	return !c.usesDNS() && 0 < minimum && minimum < len(c.Members)
+}
+
+// warnOfIgnoredMinimum tells a user who expects a survivor to continue alone that it will not; see bootstrapQuorum.
+func (c *Config) warnOfIgnoredMinimum() {
+	if c.mayRunFewerThanListed() && c.DataDir != "" && !c.IsClient {
+		c.Logger.Warn("WithMinInstances has no effect on a list of members with data directories: remove it or "+
+			"WithDataDir", "event", "min_instances_ignored", "min_instances", c.Membership.MinInstances,
+			"seeds", c.Members)
+	}
 }
 
 // ExpectedMembers returns the number of members that the configuration expects: the length of a static list, or the

@@ -53,7 +53,7 @@ func (d *driver) bootstrap(c lifecycle.Configuration) error {
 	members := slices.Concat(c.Voters, c.NonVoters)
 	d.cfg.Log.Info("bootstrapped cluster", "event", "cluster_bootstrapped", "cluster", d.metadata.Cluster().String(),
 		"members", strings.Join(transport.NodeIDStrings(members), " "))
-	if len(members) == 1 && d.cfg.HasSeeds && !d.policy.Dynamic { // with DNS, WithMinInstances(1) requests that
+	if len(members) == 1 && d.cfg.HasSeeds && !d.policy.Elastic { // otherwise WithMinInstances(1) requests that
 		d.cfg.Log.Warn("bootstrapped a single-node cluster although seeds are configured: check WithMembers",
 			"event", "bootstrapped_alone", "seeds", d.cfg.Members)
 	}
@@ -114,7 +114,7 @@ func (d *driver) polled(ctx context.Context, seeds []string, p pollResult) lifec
 // listing returns the value of [lifecycle.Polled.Listing].
 func (d *driver) listing(p pollResult) quorum.Listing {
 	l := make(quorum.Listing)
-	for _, addr := range d.cfg.Seeds.Recent(lifecycle.ListingWindow) {
+	for _, addr := range d.listedAddresses() {
 		err := p.errors[addr]
 		taken := new(rpc.TakenError)
 		switch outcome := failedResponse(addr, err).Outcome; {

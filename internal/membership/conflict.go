@@ -148,8 +148,8 @@ func (ps *peers) compareSeeds(other *Header) (found []Conflict) {
 		found = append(found, newConflict("config_mismatch", "seed list mismatch: %s has %q, this node has %q: pass "+
 			"the same seeds to WithMembers on all nodes", other.Name, other.Seeds, ps.seedNames()))
 	}
-	bothUseDNS := other.BootstrapQuorum != 0 && ps.cfg.BootstrapQuorum != 0
-	if bothUseDNS && other.BootstrapQuorum != ps.cfg.BootstrapQuorum {
+	bothAreElastic := other.BootstrapQuorum != 0 && ps.cfg.BootstrapQuorum != 0
+	if bothAreElastic && other.BootstrapQuorum != ps.cfg.BootstrapQuorum {
 		found = append(found, newConflict("config_mismatch", "%s has a bootstrap quorum of %d, but this node has "+
 			"one of %d: use the same value for WithMinInstances on all nodes",
 			other.Name, other.BootstrapQuorum, ps.cfg.BootstrapQuorum))

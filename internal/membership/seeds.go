@@ -46,6 +46,17 @@ func (l *local) selfMayVote() bool {
 // seedNames returns the seeds in the form in which nodes compare them. It is empty until they have been resolved.
 func (l *local) seedNames() []string { return l.cfg.Seeds.Names() }
 
+// listedAddresses returns the addresses of elastic seeds, and otherwise nil; see [lifecycle.Polled.Listing].
+func (l *local) listedAddresses() []string {
+	switch {
+	case l.policy.Dynamic:
+		return l.cfg.Seeds.Recent(lifecycle.ListingWindow)
+	case l.policy.Elastic:
+		return l.cfg.Members
+	}
+	return nil
+}
+
 // refreshSeeds periodically resolves dynamic seeds, even while there is a leader. When the leader is lost,
 // this node must already know which voters still exist.
 func (l *local) refreshSeeds(ctx context.Context) {

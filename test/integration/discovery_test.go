@@ -430,12 +430,12 @@ func TestSameOptionsRunInProductionAndOnALaptop(t *testing.T) {
 	})
 }
 
-func TestMinInstancesHasNoEffectOnAStaticList(t *testing.T) {
+func TestMinInstancesAboveTheLengthOfAListHasNoEffect(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 2, imdgotest.WithManualStart())
 		c.Start("n1", imdgo.WithMinInstances(9))
-		c.Start("n2", imdgo.WithMinInstances(1))
+		c.Start("n2", imdgo.WithMinInstances(2))
 		c.WaitReady()
 		sessions := open[string, int](t, c.Node("n1").Cache, "m", imdgo.OnlyCopy())
 		ok(t, sessions.Set(ctx, "k", 1))

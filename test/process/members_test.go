@@ -168,3 +168,38 @@ func TestDeadMemberIsReplacedUnderAnotherName(t *testing.T) {
 	c.start(dead)
 	c.eventually("the new process has replaced the dead one", func() bool { return len(dead.members()) == 3 })
 }
+
+// The kernel refuses connections to the port of a killed process, which is what the survivor relies on.
+func TestOneOfTwoListedHostsContinuesAlone(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	c := &cluster{t: t, settings: Settings{MinInstances: 1}}
+	t.Cleanup(c.stop)
+	hosts := c.add(2)
+	a, b := hosts[0], hosts[1]
+	c.start(a)
+	a.call("Set", Entry{Key: "alone", Value: "kept"}, nil)
+	c.start(b)
+
+	keys := []string{"alone"}
+	for _, role := range []string{"leader", "follower"} {
+		crashed, survivor := a, b
+		if a.stats().Role != role {
+			crashed, survivor = b, a
+		}
+		crashed.kill()
+		start := time.Now()
+		c.eventually("the survivor accepts a write", func() bool {
+			return survivor.try("Set", Entry{Key: role, Value: "kept"}, nil) == nil
+		})
+		t.Logf("writes resumed %v after the %s was killed", time.Since(start).Round(time.Millisecond), role)
+		keys = append(keys, role)
+
+		c.start(crashed)
+		for _, key := range keys {
+			if got := crashed.get(key); got != "kept" {
+				t.Errorf("after the crash of the %s, %q is %q", role, key, got)
+			}
+		}
+	}
+}

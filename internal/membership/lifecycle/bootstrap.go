@@ -121,7 +121,7 @@ func (m *Machine) reportSearch(s *survey) {
 func (m *Machine) describeSearch(s *survey) string {
 	needed := m.cfg.BootstrapQuorum
 	seeds := s.Seeds
-	if n := s.Listing.Quorum(); n >= needed {
+	if n := m.seeds().listedQuorum(s.Listing); n >= needed {
 		needed = n
 		seeds = slices.DeleteFunc(slices.Clone(seeds), func(addr string) bool {
 			_, isListed := s.Listing[addr]
@@ -179,11 +179,11 @@ func (m *Machine) considerBootstrap(s *survey) {
 	}
 }
 
-// mayBeBlocked reports whether an address in DNS that refuses connections may run a cluster nonetheless; see
-// admissionDelay. A static list needs no such wait, because its quorum counts the seeds that refuse.
+// mayBeBlocked reports whether a seed that refuses connections may run a cluster nonetheless; see admissionDelay.
+// Only elastic seeds need that wait, because the quorum of others counts those that refuse.
 func (m *Machine) mayBeBlocked(s *survey) bool {
 	refuses := func(addr string) bool { return s.at(addr).Outcome == Refused }
-	return m.cfg.Dynamic && m.search.isEarly && slices.ContainsFunc(s.Seeds, refuses)
+	return m.cfg.Elastic && m.search.isEarly && slices.ContainsFunc(s.Seeds, refuses)
 }
 
 // survivorMayRecover reports whether a member of a viable cluster responds, or may be between two incarnations. A

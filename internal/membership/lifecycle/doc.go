@@ -55,15 +55,17 @@
 // # Bootstrap
 //
 // Seeds are the configured addresses through which nodes find each other. A bootstrapper collects promises from
-// a quorum of them, and a node holds one promise at a time, so two bootstrappers cannot both succeed. With DNS,
-// a quorum is also a majority of the nodes that DNS lists. No node takes part in a bootstrap while it sees a cluster
-// that may still elect a leader or recover. An address in DNS that refuses connections counts as having no node, but
-// not during the first 8 s of a process, when a network policy may be the cause.
+// a quorum of them, and a node holds one promise at a time, so two bootstrappers cannot both succeed. No node takes
+// part in a bootstrap while it sees a cluster that may still elect a leader or recover.
+//
+// Seeds are elastic if they come from DNS, or are a static list with a configured quorum. A quorum of those is also a
+// majority of the listed nodes. An address that refuses connections counts as having no node, but not during the first
+// 8 s of a process, when a network policy may be the cause.
 //
 // # Loss of the quorum
 //
 // A voter is lost once another incarnation responds at its address. A silent voter is not, unless
-// [Config.DeadTimeout] expires and the [Policy] allows it. With DNS and no data directory, one that refuses
+// [Config.DeadTimeout] expires and the [Policy] allows it. With elastic seeds and no data directory, one that refuses
 // connections is lost at once, if that costs no acknowledged write. While the voters that are not lost are a majority,
 // everyone waits for Raft to elect a leader. Otherwise Raft never will, and the survivors choose:
 //

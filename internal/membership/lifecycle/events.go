@@ -75,8 +75,8 @@ type (
 		Seeds     []string      // the seeds' addresses at the time of the poll
 		FoundSelf bool          // one of them leads to this node
 		Voters    []VoterHealth // set by PollMembers
-		// Listing holds the addresses that DNS returned within ListingWindow, except those that are Foreign or
-		// Refused: no node of this deployment runs there, and perhaps none ever will.
+		// Listing holds the addresses of elastic seeds: those that DNS returned within ListingWindow, or a static list.
+		// It omits those that are Foreign or Refused: no node of this deployment runs there, and perhaps none ever will.
 		Listing quorum.Listing
 	}
 	// SeedsChecked is the result of [CheckSeeds].

@@ -20,8 +20,8 @@ func (m *Machine) stepLeaderless(e Event) {
 	switch e := e.(type) {
 	case Tick:
 		changed := m.followRaft(e)
-		// A new node cannot discover a voter that DNS does not list, and awaits contact only for contactTimeout.
-		isUnlistedVoter := m.cfg.Dynamic && m.isVoter() && !slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name())
+		// A new node cannot discover a voter that is not a seed, and awaits contact only for contactTimeout.
+		isUnlistedVoter := m.cfg.Elastic && m.isVoter() && !slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name())
 		isPollDue := isUnlistedVoter || m.since(m.leaderlessSince) >= leaderlessPollDelay
 		if changed || !isPollDue {
 			return
@@ -156,7 +156,7 @@ func (m *Machine) awaitSilent(s *survey, voters []transport.NodeID, quorumLost b
 // hasLeft reports whether a seed address is only a remnant of a pod that has left the cluster. DNS caches list it
 // for a while, and the seeds then keep it for another minute.
 func (m *Machine) hasLeft(s *survey, addr string) bool {
-	if !m.cfg.Dynamic || m.cfg.Durable || slices.Contains(m.memberTargets(), addr) {
+	if !m.cfg.Elastic || m.cfg.Durable || slices.Contains(m.memberTargets(), addr) {
 		return false
 	}
 	_, isListed := s.Listing[addr]

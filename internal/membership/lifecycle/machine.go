@@ -146,7 +146,7 @@ func (m *Machine) Step(now time.Time, e Event) []Action {
 // That is not needed if only static seeds vote, because they are polled anyway.
 func (m *Machine) observe(o Observed) {
 	hasChanged := !slices.Equal(o.Members, m.local.Members) || !slices.Equal(o.Voters, m.local.Voters)
-	if hasChanged && (m.cfg.AnyMayVote || m.cfg.Dynamic) {
+	if hasChanged && (m.cfg.AnyMayVote || m.cfg.Elastic) {
 		isKept := func(id transport.NodeID) bool { return slices.Contains(o.Members, id) }
 		m.removed = names(slices.DeleteFunc(slices.Clone(m.local.Members), isKept))
 		m.formerMembers = slices.DeleteFunc(slices.Clone(o.SeedAddrs), func(addr string) bool {
@@ -307,5 +307,7 @@ func (m *Machine) seeds() seedList {
 		addrs:   m.local.SeedAddrs,
 		quorum:  m.cfg.BootstrapQuorum,
 		isNew:   m.since(m.started) < seedChangeTimeout,
+
+		isDynamic: m.cfg.Dynamic,
 	}
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // origins are the states from which the model searches, as transcript commands. They lie just before the decisions
-// that matter, so that a bounded search reaches those. The seeds are a, b and c, unless DNS lists them.
+// that matter, so that a bounded search reaches those. The seeds are a, b and c, unless "new" sets others.
 var origins = []struct {
 	name, commands string
 	depth          int // of the search in the long tier
@@ -43,6 +43,13 @@ var origins = []struct {
 		"skip 3s; step ab; step ab", 5},
 	{"three pods, one lagging", "new dns=2; dns abc; cluster abc; reject c ab; write a; raft c; round c", 6},
 	{"a new pod is refused", refusedPod, 7},
+	{"two hosts start", "new seeds=ab quorum=1; start ab; skip 9s", 6},
+	{"one of two hosts exited", "new seeds=ab quorum=1; cluster ab; kill b; raft a; round a; skip 3s", 7},
+	{"a second host joins", "new seeds=ab quorum=1; start a; wait 9s; write a; start b; round b; raft a", 7},
+	{"three hosts start", "new seeds=abc quorum=1; start abc; skip 9s", 4},
+	{"a third host replaces one", "new seeds=abc quorum=2; start ab; wait 9s; write a; kill b; start c; raft a; " +
+		"round a; skip 3s", 5},
+	{"only one host has a quorum of 1", "new seeds=ab; cluster ab; restart b quorum=1; wait 9s", 6},
 	{"a name resolves late", "cluster ab; start x; wait 1s; route c x", 5},
 }
 
@@ -77,6 +84,8 @@ func TestModelFindsBugs(t *testing.T) {
 			func(n *node) { n.policy.BootstrapQuorum, n.machine.cfg.BootstrapQuorum = 4, 4 }},
 		{"each side of a firewall is a quorum", "new dns=1; dns ab; cluster ab; reject a b; raft ab; round ab",
 			"both accept writes", func(*node) {}},
+		{"two hosts with a quorum of 1 trust a firewall", "new seeds=ab quorum=1; cluster ab; reject a b; raft ab; " +
+			"round ab", "both accept writes", func(*node) {}},
 		{"a new pod trusts a refusal", refusedPod, "both accept writes",
 			func(n *node) { n.machine.processStarted = time.Time{} }},
 		{"a promise is forgotten", "start abc; cut a b; cut b a; step ab; step ab; step a", "two clusters",
@@ -179,10 +188,10 @@ func allMoves(start *world) []move {
 			w.finishRound(n)
 			n.faults = nil
 		}))
-		if n.dynamic { // with static seeds, a refused connection proves nothing
+		if n.policy.Elastic { // with other seeds, a refused connection proves nothing
 			add("kill ?", faultCost, (*world).kill)
 		}
-		if n.dynamic && 2*n.policy.BootstrapQuorum > len(start.nodes) { // otherwise a firewall may split them
+		if n.policy.Elastic && 2*n.policy.BootstrapQuorum > len(start.nodes) { // otherwise a firewall may split them
 			add("reject ?", faultCost, func(w *world, n *node) { w.reject(n.ID.Name(), "") })
 		}
 	}

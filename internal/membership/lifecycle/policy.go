@@ -15,20 +15,23 @@ const ListingWindow = contactTimeout
 type SeedConfig struct {
 	Len          int  // the number of entries; 0 for a node that does not listen
 	Dynamic      bool // an entry resolves to any number of nodes, through DNS
-	Quorum       int  // the configured bootstrap quorum, or 0
+	Quorum       int  // the configured bootstrap quorum; 0 if the length of a static list decides it
 	MaxVoters    int
 	FixedAddress bool // other nodes can know this node's address before it starts
 }
 
 // Policy holds the rules that differ between the three kinds of seeds: a short list of one or two addresses, a
-// full list, and DNS.
+// full list, and elastic seeds.
 type Policy struct {
 	BootstrapQuorum int                // the number of seeds that must take part in a bootstrap
 	Voters          quorum.VoterPolicy // chooses the voters of a running cluster
 	// AnyMayVote is set if the seeds are too few to be the only voters. They then only serve to find the cluster:
 	// a recovery needs no quorum of them, and the voters that are not seeds may be a majority.
 	AnyMayVote bool
-	Dynamic    bool // nodes may become seeds, or cease to be, at any time
+	// Elastic is set if the number of nodes may vary, so that a seed that refuses connections counts as having none.
+	// That holds for DNS, and for a static list with a configured quorum, which acts as a response that never changes.
+	Elastic bool
+	Dynamic bool // the seeds come from DNS, so nodes may become seeds, or cease to be, at any time
 
 	standalone bool // the node runs without peers
 	// awaitContact is set if a cluster can run without any of the seeds that this node knows. Such a cluster polls the
@@ -46,22 +49,22 @@ type Policy struct {
 
 // NewPolicy returns the policy for a seed list.
 func NewPolicy(s SeedConfig) Policy {
-	p := Policy{Dynamic: s.Dynamic, standalone: s.Len == 0}
-	if s.Dynamic {
+	p := Policy{Elastic: s.Dynamic || s.Quorum > 0, Dynamic: s.Dynamic, standalone: s.Len == 0}
+	if p.Elastic {
 		p.BootstrapQuorum = max(s.Quorum, 1)
 		nodes := 2*p.BootstrapQuorum - 1 // the most of which the quorum is a majority
 		minVoters := max(nodes, quorum.MinFaultTolerant)
 		p.Voters = quorum.VoterPolicy{EnoughSeeds: minVoters, MinVoters: minVoters, Seeds: nodes}
 		p.witnesses = p.BootstrapQuorum - 1
 	} else {
-		p.BootstrapQuorum = max(s.Quorum, quorum.BootstrapQuorum(s.Len, s.MaxVoters))
+		p.BootstrapQuorum = quorum.BootstrapQuorum(s.Len, s.MaxVoters)
 		p.Voters = quorum.VoterPolicy{EnoughSeeds: quorum.Majority(s.Len), Seeds: s.Len}
 		p.witnesses = s.Len - 2 // all but this node and the bootstrapper
 		p.AnyMayVote = quorum.IsShort(s.Len)
 		p.silentSeedsAreLost = !p.AnyMayVote
 	}
 	p.Voters.MaxVoters = s.MaxVoters
-	p.awaitContact = s.FixedAddress && (p.AnyMayVote || s.Dynamic)
+	p.awaitContact = s.FixedAddress && (p.AnyMayVote || p.Elastic)
 	p.silenceVoidsPromise = p.Voters.Seeds <= 4 // of five, three could bootstrap while two run the first cluster
 	return p
 }

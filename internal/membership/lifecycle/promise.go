@@ -209,9 +209,9 @@ func (m *Machine) updateIgnored(s *survey) (void bool) {
 	if m.state != Promised || m.seeds().countSeeds(m.local.Seeds, witnesses...) < m.cfg.witnesses {
 		return false
 	}
-	// DNS may list other nodes by now, but only the recipients of the request can be in the bootstrapper's cluster.
+	// Other nodes may be running by now, but only the recipients of the request can be in the bootstrapper's cluster.
 	responded := append(names(idsOf(witnesses)), m.cfg.Self.Name())
-	if m.cfg.Dynamic && quorum.Overlap(m.promise.recipients, responded) < len(m.promise.recipients) {
+	if m.cfg.Elastic && quorum.Overlap(m.promise.recipients, responded) < len(m.promise.recipients) {
 		return false
 	}
 	if since := m.promise.silentSince; !since.IsZero() && m.since(since) >= silenceTimeout {

@@ -38,6 +38,8 @@ func TestRandomChanges(t *testing.T) {
 		"dns=1; dns ab; cluster ab",
 		"dns=1; dns abcd; cluster abcd",
 		"dns=2; dns ab; cluster abc",
+		"seeds=ab quorum=1; cluster abc",
+		"seeds=abcd quorum=2 voters=3; cluster abcd",
 	} {
 		t.Run(setup, func(t *testing.T) {
 			t.Parallel()
@@ -177,7 +179,7 @@ func (h *randomHistory) crash() (crashed string, writes uint64) {
 	for _, name := range letters(crashed) {
 		h.kill(h.node(name))
 	}
-	if h.nodes[0].dynamic && h.rand.IntN(2) == 0 {
+	if h.nodes[0].policy.Elastic && h.rand.IntN(2) == 0 {
 		h.logf("their ports refuse connections for 4 s")
 		for range 4 * time.Second / randomTurn {
 			h.turn()

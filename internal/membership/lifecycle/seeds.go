@@ -17,6 +17,8 @@ type seedList struct {
 	addrs   []string // see [Observed.SeedAddrs]
 	quorum  int      // the bootstrap quorum
 	isNew   bool     // this node started within seedChangeTimeout
+
+	isDynamic bool // see [Policy.Dynamic]
 }
 
 func (l seedList) hasSameSeeds(p Peer) bool {
@@ -63,8 +65,19 @@ func (l seedList) hasQuorum(agreed, seen []Peer) bool {
 	})
 }
 
-// isListedMajority reports whether this node and the agreed nodes are a majority of those that DNS lists. A new
-// cluster needs that too, because the bootstrap quorum need only be a majority of the smallest deployment.
+// isListedMajority reports whether this node and the agreed nodes are a majority of those in the listing. A new
+// cluster needs that too, because the bootstrap quorum of elastic seeds is only a majority of the smallest deployment.
 func (l seedList) isListedMajority(agreed []Peer, listing quorum.Listing) bool {
-	return listing.HasQuorum(append(names(idsOf(agreed)), l.self.Name()))
+	return listing.Count(append(names(idsOf(agreed)), l.self.Name())) >= l.listedQuorum(listing)
+}
+
+// listedQuorum returns the size of a majority of the nodes in the listing, or 0 if there are none.
+//
+// DNS may list one node both by name and by IP address, but a static list may not. If "a, 10.0.0.2" counted as one
+// node, each host could bootstrap alone during a network partition.
+func (l seedList) listedQuorum(listing quorum.Listing) int {
+	if l.isDynamic || len(listing) == 0 {
+		return listing.Quorum()
+	}
+	return quorum.Majority(len(listing))
 }

@@ -320,14 +320,14 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 	slices.Sort(addrs)
 	addrs, n.missed = slices.Compact(addrs), ""
 	p.Responses = make([]Response, 0, len(addrs))
-	if n.dynamic {
+	if n.policy.Elastic {
 		p.Listing = make(quorum.Listing)
 	}
 	for i := 0; i < len(addrs); i++ {
 		addr := addrs[i]
 		to, outcome := w.dial(n, addr)
 		r := Response{Addr: addr, Outcome: outcome}
-		if n.dynamic && slices.Contains(p.Seeds, addr) && outcome != Refused && outcome != Foreign {
+		if n.policy.Elastic && slices.Contains(p.Seeds, addr) && outcome != Refused && outcome != Foreign {
 			if p.Listing[addr] = ""; to != nil {
 				p.Listing[addr] = to.ID.Name()
 			}

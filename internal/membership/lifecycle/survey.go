@@ -238,11 +238,11 @@ func (s *survey) hasYoungerCluster() bool {
 
 // exitedVoters returns the voters that have refused a connection, and have not responded since.
 //
-// Without a data directory, such a voter is gone. A static seed is expected to restart, but DNS can list a pod that
-// never will, while its replacement waits for the cluster. A firewall can refuse connections too, so these voters count
-// as lost only if the others hold every acknowledged write.
+// Without a data directory, such a voter is gone. Unless the seeds are elastic, it is expected to restart. But DNS can
+// list a pod that never will, while its replacement waits for the cluster. A firewall can refuse connections too, so
+// these voters count as lost only if the others hold every acknowledged write.
 func (s *survey) exitedVoters() (exited []transport.NodeID) {
-	if !s.cfg.Dynamic || s.cfg.Durable {
+	if !s.cfg.Elastic || s.cfg.Durable {
 		return nil
 	}
 	for _, v := range s.Voters {

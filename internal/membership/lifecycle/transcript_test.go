@@ -223,6 +223,8 @@ func (s *script) parseOptions(args []string) *options {
 			o.seeds = letters(value)
 		case "dns":
 			o.seeds, o.dynamic, seeds.Quorum = []string{"dns:"}, true, number
+		case "quorum":
+			seeds.Quorum = number
 		case "voters":
 			seeds.MaxVoters = number
 		case "dead":

@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// A Listing maps each address that DNS returns for the dynamic seeds to the name of the node that responded
-// there, or to "" if none did. It is empty if all seeds are static.
+// A Listing maps each address at which a seed may run to the name of the node that responded there, or to "" if none
+// did. It is empty if the length of a static list decides the bootstrap quorum.
 //
 // Bootstrap and recovery need a majority of the listed nodes, because the configured quorum is only a majority of
 // the smallest deployment. Scenario: 30 pods with a quorum of 2 start in two network partitions.
 type Listing map[string]string
 
-// Quorum returns the size of a majority of the listed nodes, or 0 if there are none.
+// Quorum returns the size of a majority of the nodes that DNS lists, or 0 if there are none.
 //
 // A node can be listed by an IPv4 address, an IPv6 address and a host name, and respond at only one of them, so
 // only the most numerous form of address counts. Within a form, each unresponsive address may be another node.
@@ -39,13 +39,13 @@ func (l Listing) Quorum() int {
 	return min(nodes, Majority(nodes))
 }
 
-// HasQuorum reports whether the named nodes include a majority of the listed nodes.
-func (l Listing) HasQuorum(names []string) bool {
+// Count returns how many of the named nodes are listed.
+func (l Listing) Count(names []string) int {
 	listed := make(map[string]bool)
 	for _, name := range l {
 		if name != "" && slices.Contains(names, name) {
 			listed[name] = true
 		}
 	}
-	return len(listed) >= l.Quorum()
+	return len(listed)
 }

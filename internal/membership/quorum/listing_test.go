@@ -31,9 +31,10 @@ func TestListing(t *testing.T) {
 			host, name, _ := strings.Cut(entry, "=")
 			l[host+":6701"] = name
 		}
-		if n, got := l.Quorum(), l.HasQuorum(strings.Fields(tt.agreed)); n != tt.quorum || got != tt.want {
-			t.Errorf("%s: Quorum() = %d, HasQuorum(%s) = %t, want %d, %t", tt.name, n, tt.agreed, got, tt.quorum,
-				tt.want)
+		n := l.Quorum()
+		got := l.Count(strings.Fields(tt.agreed)) >= n
+		if n != tt.quorum || got != tt.want {
+			t.Errorf("%s: Quorum() = %d, reached by %s: %t, want %d, %t", tt.name, n, tt.agreed, got, tt.quorum, tt.want)
 		}
 	}
 }

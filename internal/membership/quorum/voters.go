@@ -29,12 +29,12 @@ type VoterPolicy struct {
 	// seed.
 	EnoughSeeds int
 	// MinVoters is the number of live voters below which non-seeds are promoted too. It matters with DNS: a new pod
-	// can start before its address is published, and its predecessors may all be gone by then. It is 0 for static
-	// seeds.
+	// can start before its address is published, and its predecessors may all be gone by then. It is 0 if the length
+	// of a static list decides the bootstrap quorum.
 	MinVoters int
 	// Seeds is the number of nodes that the seeds can resolve to. The bootstrap quorum is safe only if the
 	// cluster has that many voters, or [VoterPolicy.MaxVoters] if that is less, so demotions never go below
-	// that number. With DNS, MinVoters takes its place; see [VoterPolicy.demotableVoter].
+	// that number. If MinVoters is set, it takes its place; see [VoterPolicy.demotableVoter].
 	Seeds int
 }
 
