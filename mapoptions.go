@@ -289,9 +289,8 @@ const (
 	// Under the other policies, a map of such entries loses them much sooner than other maps do when
 	// memory is short.
 	//
-	// From the moment an instance opens such a map, the probes of package admin are strict: /startupz
-	// waits for [Cache.WaitReady] without a time limit, and /readyz follows [Cache.Readable]. So open
-	// the map at startup, and a rollout stops before it replaces the instances that hold the entries.
+	// Open such a map at startup. It makes the probes of package admin strict, so that a rollout of instances
+	// that cannot reach the cluster stops; see "Strict probes" in docs/operating.md.
 	NoEviction = EvictionPolicy(command.NoEviction)
 )
 

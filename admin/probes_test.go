@@ -2,8 +2,10 @@ package admin
 
 import (
 	"context"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -123,15 +125,103 @@ func TestInstanceWithEntriesThatMustStayWaitsForALeader(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cluster, cache := startAlone(t)
+				cluster.Isolate("n1")
 				time.Sleep(leaderTimeout)
 				wantInService(t, cache)
 
 				_, err := open(cache)
 				check(t, err)
 				wantOutOfService(t, cache, leaderTimeout+10*time.Second)
+				cluster.Heal()
 				cluster.Start("n2")
 				check(t, cache.WaitReady(t.Context()))
 				wantInService(t, cache)
+			})
+		})
+	}
+}
+
+// makeStrict opens a map that makes the probes of an instance strict.
+func makeStrict(t *testing.T, c *imdgo.Cache) {
+	t.Helper()
+	_, err := imdgo.OpenMap[string, int](c, "sessions", imdgo.OnlyCopy())
+	check(t, err)
+}
+
+// Of five instances, three have crashed. Otherwise a rollout could not replace them.
+func TestStrictProbesPassWhileNoInstanceHasALeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cluster := imdgotest.NewCluster(t, 5, imdgotest.WithManualStart())
+		cache := cluster.Start("n1").Cache
+		defer cluster.Kill("n1")
+		cluster.Start("n2")
+		defer cluster.Kill("n2")
+		makeStrict(t, cache)
+		wantOutOfService(t, cache, leaderTimeout-10*time.Second)
+		time.Sleep(10 * time.Second)
+		wantInService(t, cache)
+
+		// One silent address may hide a leader, but does not restart the two minutes.
+		cluster.Isolate("n5")
+		time.Sleep(5 * time.Second)
+		wantOutOfService(t, cache, 10*time.Second)
+		cluster.Heal()
+		time.Sleep(5 * time.Second)
+		wantInService(t, cache)
+	})
+}
+
+// The instance has never been probed, and loses its leader before it has received the entries.
+func TestStrictProbesWaitFromTheLastSignOfALeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cluster := imdgotest.NewCluster(t, 2, imdgotest.WithManualStart())
+		cache := cluster.Start("n1").Cache
+		defer cluster.Kill("n1")
+		makeStrict(t, cache)
+		time.Sleep(leaderTimeout + 10*time.Second)
+		cluster.Start("n2")
+		cluster.WaitReady()
+		cluster.Kill("n2")
+		for start := time.Now(); time.Since(start) < leaderTimeout-10*time.Second; time.Sleep(time.Second) {
+			if passes(t.Context(), cache, "/startupz") {
+				t.Fatalf("/startupz passed %v after the loss of the quorum", time.Since(start))
+			}
+		}
+		time.Sleep(15 * time.Second)
+		wantInService(t, cache)
+	})
+}
+
+// oneName is a DNS server that knows only the name "self".
+type oneName struct{ imdgo.Resolver }
+
+func (oneName) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
+	if host != "self" {
+		return nil, &net.DNSError{Err: "server misbehaving", Name: host}
+	}
+	return []netip.Addr{netip.MustParseAddr("10.0.0.1")}, nil
+}
+
+// In each case, instances that the new one cannot see may hold the sessions.
+func TestStrictProbesFailIfALeaderMayBeHidden(t *testing.T) {
+	t.Parallel()
+	dns := imdgo.WithResolver(oneName{})
+	for name, opts := range map[string][]imdgo.Option{
+		"wrong secret":         {imdgo.WithSecret("another secret, which protects nothing either")},
+		"unresolved host":      {imdgo.WithMembers("dns:self", "other"), dns},
+		"no DNS":               {imdgo.WithMembers("dns:shop"), dns},
+		"one of two DNS names": {imdgo.WithMembers("dns:self", "dns:shop"), dns},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cluster := imdgotest.NewCluster(t, 1, imdgotest.WithCacheOptions(imdgo.WithMinInstances(3),
+					imdgo.WithSecret("the secret of the tests, which protects nothing")))
+				cache := cluster.Start("10.0.0.1", opts...).Cache
+				defer cluster.Kill("10.0.0.1")
+				makeStrict(t, cache)
+				wantOutOfService(t, cache, leaderTimeout+10*time.Second)
 			})
 		})
 	}

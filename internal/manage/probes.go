@@ -9,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
+	"github.com/inelpandzic/imdgo/internal/node"
 )
 
 // leaderTimeout is how long an instance waits for a leader before it serves as a local cache.
@@ -18,9 +19,11 @@ const leaderTimeout = 2 * time.Minute
 // may serve each probe with a handler of its own.
 //
 // A cache must not take its service down, so the probes are lenient. They become strict once the process has opened a
-// map with NoEviction: a rollout of instances without a cluster would replace all those that hold its entries.
+// map with NoEviction: a rollout of instances without a cluster would replace all those that hold its entries. See
+// "Health probes" in docs/operating.md.
 type Probes struct {
-	store *kv.Store
+	store     *kv.Store
+	readiness *node.Readiness
 
 	wasReady    atomic.Bool
 	wasReadable atomic.Bool
@@ -60,7 +63,13 @@ func (p *Probes) CheckReady(ctx context.Context) error {
 	return p.CheckStarted(ctx)
 }
 
-func (p *Probes) isStrict() bool { return p.store.HasNoEvictionMap() }
+// isStrict reports whether there are entries to protect, and a working cluster may hold them.
+//
+// Suppose that all pods of a release crash at startup. Kubernetes starts one pod of the fix, and the second only once
+// the first is ready. Alone, the first finds no leader, so strict probes would block the rollout that ends the outage.
+func (p *Probes) isStrict() bool {
+	return p.store.HasNoEvictionMap() && p.readiness.Downtime() < leaderTimeout
+}
 
 func (p *Probes) hasStarted() bool {
 	return p.wasReady.Load() || (p.servesAlone.Load() && !p.isStrict())

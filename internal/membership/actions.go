@@ -79,6 +79,7 @@ func (d *driver) pollSeeds(ctx context.Context, also []string) ([]string, pollRe
 	seeds := d.cfg.Seeds.Addresses(ctx, minLookupInterval)
 	p := d.peers.poll(ctx, slices.Concat(seeds, also))
 	d.cfg.Process.updateObstacle(d.metadata.Incarnation, seeds, p)
+	d.cfg.Process.updateOutage(d.hasResolvedSeeds() && p.accountsFor(seeds))
 	return seeds, p
 }
 
@@ -263,6 +264,7 @@ func (d *driver) reportRejection(leader, reason string) {
 func (d *driver) sync(ctx context.Context, leader transport.NodeID) bool {
 	d.clearLostQuorum()
 	d.cfg.Process.setObstacle(nil)
+	d.cfg.Process.outage.Store(nil)
 	return d.peers.ensureState(ctx, d.metadata, leader.Name()) && d.clock.Await(ctx, leader)
 }
 

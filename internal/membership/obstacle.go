@@ -65,6 +65,39 @@ func (p *Process) updateObstacle(self transport.Incarnation, seeds []string, pol
 
 func (p *Process) setObstacle(err error) { p.obstacle.Store(&joinObstacle{err, time.Now()}) }
 
+// An outage is a series of polls that have shown no sign of a leader.
+type outage struct {
+	since     time.Time
+	isCertain bool // the last poll accounted for every seed, so no leader hides behind a firewall or a DNS fault
+}
+
+// Downtime returns how long this node has seen no sign of a leader, if it can tell that no seed has one now: each
+// responds without a leader, or refuses connections. Otherwise it returns 0.
+//
+// A seed that is silent for a while does not restart the time. An instance that crashes in a loop misses a poll now and
+// then, and could otherwise keep it short forever.
+func (m *Member) Downtime() time.Duration {
+	_, hasLeader := m.metadata.Leader()
+	o := m.cfg.Process.outage.Load()
+	if hasLeader || o == nil || !o.isCertain || m.JoinObstacle() != nil {
+		return 0
+	}
+	return time.Since(o.since)
+}
+
+// updateOutage records a poll, after updateObstacle.
+func (p *Process) updateOutage(isCertain bool) {
+	if load(p.obstacle.Load()).err != nil {
+		p.outage.Store(nil)
+		return
+	}
+	next := outage{since: time.Now(), isCertain: isCertain}
+	if previous := p.outage.Load(); previous != nil {
+		next.since = previous.since
+	}
+	p.outage.Store(&next)
+}
+
 // isRejection reports whether a call has failed although a node runs at the address.
 func isRejection(err error) bool {
 	isForeign := errors.As(err, new(*foreignNodeError))

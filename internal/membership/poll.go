@@ -2,6 +2,7 @@ package membership
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // pollTimeout bounds one poll of several nodes.
@@ -18,6 +20,14 @@ const pollTimeout = 700 * time.Millisecond
 type pollResult struct {
 	responses map[string]StatusResponse // by polled address
 	errors    map[string]error          // by polled address
+}
+
+// accountsFor reports whether each of addrs has responded, has refused the connection, or leads to this node.
+func (p pollResult) accountsFor(addrs []string) bool {
+	return !slices.ContainsFunc(addrs, func(addr string) bool {
+		err := p.errors[addr]
+		return err != nil && !errors.Is(err, transport.ErrRefused) && !errors.Is(err, rpc.ErrSelf)
+	})
 }
 
 // foreignNodeError reports that the responding node is configured for a different cluster.

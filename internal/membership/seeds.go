@@ -57,6 +57,9 @@ func (l *local) listedAddresses() []string {
 	return nil
 }
 
+// hasResolvedSeeds reports whether this node has an address for each seed. A static list consists of addresses.
+func (l *local) hasResolvedSeeds() bool { return !l.policy.Dynamic || l.cfg.Seeds.Unresolved() == nil }
+
 // refreshSeeds periodically resolves dynamic seeds, even while there is a leader. When the leader is lost,
 // this node must already know which voters still exist.
 func (l *local) refreshSeeds(ctx context.Context) {

@@ -88,6 +88,45 @@ func TestReplacementsOfALostMachine(t *testing.T) {
 	}
 }
 
+// All pods crash at startup. Kubernetes starts each further pod of the fix only once the previous one is ready.
+func TestHotfixReplacesPodsThatAllCrash(t *testing.T) {
+	t.Parallel()
+	for _, replicas := range []int{3, 2, 5}[:testtier.Pick(1, 3)] {
+		synctest.Test(t, func(t *testing.T) {
+			m := sessionsManifest
+			m.replicas, m.minInstances = replicas, replicas
+			d := runManifest(t, m)
+			crashed := d.live()
+			for _, p := range crashed {
+				d.kill(p)
+			}
+			for i, old := range crashed {
+				d.create()
+				d.awaitReady(i+1, longerThanProbesWait)
+				time.Sleep(m.minReady)
+				d.wantReady(i + 1)
+				d.terminate(old)
+			}
+			for _, c := range d.ready() {
+				ok(t, c.sessions.Set(ctx, 0, 1))
+			}
+		})
+	}
+}
+
+// A firewall drops the packets of the new pod, while the old ones hold the sessions.
+func TestDroppedPacketsStallARolloutWithSessions(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		d := runManifest(t, sessionsManifest)
+		d.network.Isolate(d.create().ip)
+		time.Sleep(2 * longerThanProbesWait)
+		d.wantReady(3)
+		d.wantHealed(time.Second)
+	})
+}
+
 func TestWrongSecretStallsARollout(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
