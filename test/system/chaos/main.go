@@ -26,7 +26,8 @@
 // cluster without an operator. For a violation, the command prints the timeline, and then a timeline that
 // is reduced to the necessary events. From seed 113, every tenth history has an autoscaled service, and
 // from seed 117, a Deployment of one to three pods. From seed 50,000, new pods can be refused at first, and
-// names can resolve late.
+// names can resolve late. From seed 60,000, a hotfix can replace the crashed pods of such a Deployment, and
+// every fifth history has listed hosts with a smaller WithMinInstances.
 //
 // # Extending the harness
 //   - A new guarantee: add a workload and its checker; see package workload.

@@ -221,7 +221,7 @@ func (s *service) recoveryLimit(repaired time.Duration, ids []string) time.Durat
 	switch {
 	case awaitsVoter && s.discovery != byName:
 		return max(s.deadTimeout, dnsMemory) + maxHealing
-	case awaitsVoter && (s.fewSeeds || s.seedRemoved):
+	case awaitsVoter && (s.fewSeeds || s.seedRemoved || s.isElasticList()):
 		return max(s.deadTimeout+maxHealing, maxRecovery)
 	case !hasCluster || lostQuorum || s.wasBroken(before(repaired, maxMerge), cut|unresolved|unlisted, among(s.nodes)):
 		return maxRecovery

@@ -215,13 +215,13 @@ func TestSplitBrainExcuses(t *testing.T) {
 			r.split("", during.to+maxMerge+sec)
 		}},
 		{"too few seeds vote", true, func(r *record) {
-			r.discovery, r.autoscaled = byName, false
+			r.discovery, r.autoscaled, r.minInstances = byName, false, 0
 			r.breakLinks(cut, during, r.d, r.a, r.b, r.c)
 			r.see(99*sec, r.a, r.b, r.c)
 			r.split("", 105*sec)
 		}},
 		{"enough seeds vote", false, func(r *record) {
-			r.discovery, r.autoscaled = byName, false
+			r.discovery, r.autoscaled, r.minInstances = byName, false, 0
 			r.breakLinks(cut, during, r.d, r.a, r.b, r.c)
 			r.see(99*sec, r.a, r.b, r.c, r.e)
 			r.split("", 105*sec)

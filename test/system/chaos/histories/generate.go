@@ -12,7 +12,7 @@ func (p *planner) generateWorld() {
 	p.latency = oneOf(p, 0, time.Millisecond, 30*time.Millisecond)
 	p.recoveryDelay = oneOf(p, 0, 500*time.Millisecond)
 	p.dns.port = oneOf[uint16](p, port, 0)
-	special := p.rollingReplacement || p.replacesPods()
+	special := p.rollingReplacement || p.replacesPods() || p.listed
 	if !special {
 		p.dns.defaultLimit = oneOf(p, 0, 1, 2, 3)
 	}
@@ -73,6 +73,15 @@ func (p *planner) generateService(name, namespace string, first byte) {
 		s.durable = false
 		size = oneOf(p, 1, 2, 2, 3)
 		minimum = oneOf(p, 1, size)
+	}
+	if p.startsWithHotfix() {
+		size = oneOf(p, 2, 3)
+		minimum = size
+	}
+	if p.listed {
+		s.discovery = byName
+		size = oneOf(p, 2, 2, 2, 3, 3, 4, 5)
+		s.minInstances = 1 + p.IntN(size-1)
 	}
 	if s.discovery != byName {
 		s.minInstances = minimum

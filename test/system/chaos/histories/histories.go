@@ -146,6 +146,7 @@ func newWorld(cfg Config) *world {
 		seed:       cfg.Seed,
 		autoscaled: isAutoscaled(cfg.Seed),
 		small:      isSmall(cfg.Seed),
+		listed:     isListed(cfg.Seed),
 		dir:        cfg.Dir,
 		log:        cfg.Log,
 		start:      start,

@@ -153,7 +153,8 @@ func (s *service) isHealing(faults linkFault) bool {
 
 // separators returns the faults that can separate two clusters. DNS cannot if any two bootstrap quorums intersect.
 func (s *service) separators() linkFault {
-	hasSmallQuorum := s.fewSeeds || s.minInstances == 1 || s.autoscaled
+	hasSmallQuorum := s.fewSeeds || s.autoscaled || (s.discovery != byName && s.minInstances == 1) ||
+		(s.isElasticList() && 2*s.minQuorum() <= len(s.seeds))
 	if hasSmallQuorum || s.seedsChange {
 		return cut | unresolved
 	}

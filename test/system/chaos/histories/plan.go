@@ -74,10 +74,13 @@ func (p *planner) plan() {
 	for _, s := range p.services {
 		p.startService(s)
 	}
-	if p.small {
-		p.kinds = append(p.kinds, smallKinds...)
+	if own := p.ownKinds(); own != nil {
+		p.kinds = append(p.kinds, own...)
 		p.pause(settled)
-		p.addFault(p.services[0], smallKinds) // while the service is healthy
+		if p.startsWithHotfix() {
+			own = []kind{hotfix}
+		}
+		p.addFault(p.services[0], own) // while the service is healthy
 	}
 	if p.seed >= firstStartup && p.IntN(2) == 0 {
 		p.kinds = append(p.kinds, startupKinds...)
@@ -112,6 +115,19 @@ func (p *planner) plan() {
 		}
 		p.pause(oneOf(p, p.pauseKinds...))
 	}
+}
+
+// ownKinds returns the kinds of events that only a small or a listed service gets.
+func (p *planner) ownKinds() []kind {
+	switch {
+	case p.listed:
+		return listedKinds
+	case p.small && p.seed >= firstHotfix:
+		return append(slices.Clone(smallKinds), hotfix)
+	case p.small:
+		return smallKinds
+	}
+	return nil
 }
 
 // planIsolated generates a history in which each failure is repaired before the next. In other histories, a
@@ -167,7 +183,7 @@ func (p *planner) startService(s *service) {
 		p.launch(n, "starts with the seeds "+namesOf(seeds), seeds)
 	}
 	s.mixedSeeds = s.seedsChange
-	if p.small {
+	if p.small || p.listed {
 		return // extra processes may join later
 	}
 	for range oneOf(p, 0, 0, 1, 2) {

@@ -38,6 +38,7 @@ type world struct {
 	seed          uint64
 	autoscaled    bool                   // the only service is autoscaled; see isAutoscaled
 	small         bool                   // the only service is small; see isSmall
+	listed        bool                   // the only service is listed; see isListed
 	latency       time.Duration          // one-way latency of the slowest link
 	recoveryDelay time.Duration          // how long a recovering node belongs to no cluster
 	stepLogged    chan string            // receives the stepEvents that the nodes log
@@ -207,7 +208,7 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 	if n.hasStaticIPs() {
 		opts = append(opts, imdgo.WithAdvertiseAddr(nodeAddress(addr)))
 	}
-	if n.discovery != byName {
+	if n.minInstances > 0 {
 		opts = append(opts, imdgo.WithMinInstances(n.minInstances))
 	}
 	if n.discovery == byName && n.title() != n.service.name { // identical seeds cannot tell the services apart

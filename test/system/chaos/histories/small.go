@@ -18,16 +18,31 @@ const (
 	// firstAutoscaled.
 	firstSmall = 117
 	smallEvery = 10
+	// A small service can get a hotfix if its random seed is at least firstHotfix; see startsWithHotfix.
+	firstHotfix = 60_007
+	// maxProbeWait is how long the probes of a pod may fail while no pod has a leader.
+	maxProbeWait = 2*time.Minute + settleTime
 )
 
 func isSmall(seed uint64) bool { return seed >= firstSmall && (seed-firstSmall)%smallEvery == 0 }
+
+// startsWithHotfix reports whether the first event is a hotfix whose first pod cannot form a cluster alone. By chance,
+// few would be, so every third small history from firstHotfix gets one.
+func (p *planner) startsWithHotfix() bool {
+	return p.seed >= firstHotfix && (p.seed-firstHotfix)%(3*smallEvery) == 0
+}
 
 var smallKinds = []kind{
 	{"fast rollout", (*planner).rollOutFast},
 	{"crash loop", (*planner).crashLoop},
 	{"pod cannot restart", (*planner).replaceExitedPod},
-	{"firewall rejects connections", (*planner).raiseFirewall},
+	firewall,
 }
+
+var (
+	firewall = kind{"firewall rejects connections", (*planner).raiseFirewall}
+	hotfix   = kind{"hotfix replaces crashed pods", (*planner).rollOutHotfix}
+)
 
 // newPod returns a new pod with an unused address.
 func (p *planner) newPod(s *service) *node {
@@ -90,6 +105,50 @@ func (p *planner) rollOutFast(s *service) bool {
 			s.wantProgress(victim, key)
 		}
 	})
+}
+
+// rollOutHotfix ends the processes of all pods for good, and replaces them as Kubernetes does with a maxSurge of 1: it
+// deletes an old pod, and starts the next new one, only once the last has passed its probes.
+//
+// Other events, and the final repair, start pods without that wait. They would hide a first pod that needs the second.
+func (p *planner) rollOutHotfix(s *service) bool {
+	old := s.seeds
+	var starts []func()
+	for _, n := range old {
+		_, start := p.replacePod(s, n)
+		starts = append(starts, start)
+	}
+	pods := s.seeds
+	return p.add(fmt.Sprintf("%s exit and cannot restart, and a rollout replaces them with %s", namesOf(old),
+		namesOf(pods)), func() {
+		_, wasHealthy := s.markIfHealthy(old)
+		for _, n := range old {
+			n.crash(false)
+		}
+		for i, next := range pods {
+			starts[i]()
+			if wasHealthy {
+				s.wantInService(next)
+			} else {
+				next.awaitProbes(maxLag) // otherwise an operator deletes the old pod
+			}
+			old[i].deletePod(false)
+		}
+	})
+}
+
+// wantInService checks that a new pod passes its probes within maxProbeWait, although they are strict.
+func (s *service) wantInService(n *node) {
+	deadline := time.Now().Add(maxProbeWait)
+	n.do(call.Read, n.name) // opens a map with NoEviction
+	reason := n.awaitProbes(probeInterval)
+	for reason != "" && time.Now().Before(deadline) {
+		time.Sleep(probeInterval)
+		reason = n.awaitProbes(probeInterval)
+	}
+	if reason != "" {
+		s.fail("stuck rollout of %s: %s fails its probes after %v: %s", s.title(), n.name, maxProbeWait, reason)
+	}
 }
 
 // deletePod stops a pod. Its address then drops packets, and DNS no longer lists it.
@@ -156,14 +215,14 @@ func (p *planner) replaceExitedPod(s *service) bool {
 func (p *planner) raiseFirewall(s *service) bool {
 	pods := s.seeds
 	n := p.pick(pods, isUp)
-	if n == nil || len(s.nodes) == 1 {
+	if n == nil || len(s.nodes) == 1 || (p.listed && len(pods) == 1) {
 		return false
 	}
 	p.partitioned = true
 	return p.add("a firewall rejects all connections of "+n.name, func() {
 		key, wasHealthy := s.markIfHealthy(pods)
 		n.rejectConnections()
-		mayContinue := len(pods) <= 2 && s.minInstances == 1
+		mayContinue := len(pods) <= 2 && s.minInstances == 1 && !s.durable
 		if !wasHealthy || mayContinue {
 			return
 		}

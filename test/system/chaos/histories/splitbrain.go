@@ -69,7 +69,11 @@ func (n *node) visible(now time.Duration) []*node {
 // cluster. It checks this condition directly, because random faults would rarely produce that cluster. The caller holds
 // mu.
 func (s *service) checkBootstrap(f *formation, ids []string) {
-	if s.discovery != byName {
+	if s.isElasticList() && len(ids) < min(s.minInstances, len(f.coordinator.currentSeeds))/2+1 {
+		s.fail("no bootstrap quorum in %s: %d hosts bootstrapped, although the minimum is %d", s.title(), len(ids),
+			s.minInstances)
+	}
+	if s.discovery != byName || s.isElasticList() {
 		pods := len(f.coordinator.discovered(f.at, pollAge))
 		if 2*len(ids) <= pods {
 			s.fail("no DNS majority in %s: %d of at least %d pods bootstrapped at %.1f s", s.title(), len(ids), pods,

@@ -74,7 +74,9 @@ func (s *service) votersIn(cluster string, t span) (fewest, most int) {
 }
 
 // isStatic reports whether the same seed list determines the voters throughout the history.
-func (s *service) isStatic() bool { return s.discovery == byName && !s.fewSeeds && !s.seedsChange }
+func (s *service) isStatic() bool {
+	return s.discovery == byName && !s.fewSeeds && !s.seedsChange && !s.isElasticList()
+}
 
 // targetVoters returns the number of voters of a static service whose members are all running.
 func (s *service) targetVoters() int { return min(len(s.seeds), s.maxVoters) }
