@@ -66,11 +66,15 @@ func (p *probes) sawOtherCluster(write *Event) bool {
 }
 
 // caughtUp reports whether the process of a read had passed a probe of its entry's Raft group since a write.
+//
+// A node without a leader can still pass the probe of a partition, but its GetOrLoad works as a local cache.
 func (p *probes) caughtUp(write, read *Event) bool {
 	want := probeOf(entryOf(read))
+	isLoad := read.Call.Kind == call.Load || read.Call.Kind == call.LoadMany
 	return slices.ContainsFunc(p.byProcess[read.process()], func(e *Event) bool {
 		isBetween := write.EndSeq < e.StartSeq && e.EndSeq < read.StartSeq
 		isOfGroup := e.Call.Map == want.Map && slices.Equal(e.Call.Keys, want.Keys)
-		return isBetween && isOfGroup && passed(e) && e.cluster() == write.cluster()
+		isLocalCache := isLoad && call.IsPartitioned(e.Call.Map) && e.Result.Member.Leader == ""
+		return isBetween && isOfGroup && !isLocalCache && passed(e) && e.cluster() == write.cluster()
 	})
 }

@@ -82,6 +82,7 @@ func TestHealthyNodesServeNoOldValue(t *testing.T) {
 	}
 	failingWrite := func(c calls) { c.write.Result.Outcome = call.Unknown }
 	staysBehind := func(c calls) { c.after["b"].Result.Outcome = call.Rejected }
+	leaderless := func(c calls) { c.after["b"].Result.Member.Leader = "" }
 	thirdNodeIn := func(cluster string) func(calls) {
 		return func(c calls) { inCluster(cluster, c.after["l"]) }
 	}
@@ -119,6 +120,8 @@ func TestHealthyNodesServeNoOldValue(t *testing.T) {
 		"a client, a second cluster":          {rows, 10_011, byClient(thirdNodeIn("c2")), ""},
 		"a client, a node without a cluster":  {rows, 10_011, byClient(thirdNodeIn("")), stale},
 		"a client, a partition lags":          {partitioned, 10_020, byClient(func(calls) {}), ""},
+		"a client, a partition caught up":     {partitioned, 10_102, byClient(failingProbe("b")), stale},
+		"but its node has no leader":          {partitioned, 10_102, byClient(leaderless), ""},
 		"WaitForAll": {rows, 10_011, func(c calls) {
 			c.write.Call.Kind = call.Set
 			c.read.Result.Outcome = call.Absent
