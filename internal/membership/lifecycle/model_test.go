@@ -46,10 +46,10 @@ var origins = []struct {
 	{"two hosts start", "new seeds=ab quorum=1; start ab; skip 9s", 6},
 	{"one of two hosts exited", "new seeds=ab quorum=1; cluster ab; kill b; raft a; round a; skip 3s", 7},
 	{"a second host joins", "new seeds=ab quorum=1; start a; wait 9s; write a; start b; round b; raft a", 7},
-	{"three hosts start", "new seeds=abc quorum=1; start abc; skip 9s", 4},
+	{"three hosts start", "new seeds=abc quorum=1; start abc; skip 9s", 5},
 	{"a third host replaces one", "new seeds=abc quorum=2; start ab; wait 9s; write a; kill b; start c; raft a; " +
-		"round a; skip 3s", 5},
-	{"only one host has a quorum of 1", "new seeds=ab; cluster ab; restart b quorum=1; wait 9s", 6},
+		"round a; skip 3s", 6},
+	{"only one host has a quorum of 1", "new seeds=ab; cluster ab; restart b quorum=1; wait 9s", 7},
 	{"a name resolves late", "cluster ab; start x; wait 1s; route c x", 5},
 }
 
