@@ -76,7 +76,7 @@ type (
 		FoundSelf bool          // one of them leads to this node
 		Voters    []VoterHealth // set by PollMembers
 		// Listing holds the addresses of elastic seeds: those that DNS returned within ListingWindow, or a static list.
-		// It omits those that are Foreign or Refused: no node of this deployment runs there, and perhaps none ever will.
+		// It omits those that are Foreign or Refused: no node of this deployment runs there, and none may ever start.
 		Listing quorum.Listing
 	}
 	// SeedsChecked is the result of [CheckSeeds].

@@ -34,7 +34,8 @@ func TestListing(t *testing.T) {
 		n := l.Quorum()
 		got := l.Count(strings.Fields(tt.agreed)) >= n
 		if n != tt.quorum || got != tt.want {
-			t.Errorf("%s: Quorum() = %d, reached by %s: %t, want %d, %t", tt.name, n, tt.agreed, got, tt.quorum, tt.want)
+			t.Errorf("%s: Quorum() = %d, reached by %s: %t, want %d, %t",
+				tt.name, n, tt.agreed, got, tt.quorum, tt.want)
 		}
 	}
 }
