@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"github.com/hashicorp/go-hclog"
@@ -41,19 +42,37 @@ func (s storage) epochDir(partition int, epoch uint64) string {
 	if !s.isDurable() {
 		return ""
 	}
-	return filepath.Join(s.dir, fmt.Sprintf("%02d-%d", partition, epoch))
+	return filepath.Join(s.dir, dirPrefix(partition)+strconv.FormatUint(epoch, 10))
+}
+
+// dirPrefix returns the prefix of the names of a partition's directories.
+func dirPrefix(partition int) string { return fmt.Sprintf("%02d-", partition) }
+
+// list returns the names of the partition's directories, without their prefix. Each is an epoch, followed by ".tmp" if
+// the directory is incomplete.
+func (s storage) list(partition int) ([]string, error) {
+	if !s.isDurable() {
+		return nil, nil
+	}
+	entries, err := os.ReadDir(s.dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	var names []string
+	for _, e := range entries {
+		if name, ok := strings.CutPrefix(e.Name(), dirPrefix(partition)); ok {
+			names = append(names, name)
+		}
+	}
+	return names, err
 }
 
 // newestEpoch returns the partition's newest epoch with a directory, or 0.
 func (s storage) newestEpoch(partition int) (newest uint64) {
-	if !s.isDurable() {
-		return 0
-	}
-	entries, _ := os.ReadDir(s.dir) // a missing directory holds no epochs
-	for _, e := range entries {
-		var number, epoch uint64
-		_, err := fmt.Sscanf(e.Name(), "%02d-%d", &number, &epoch)
-		if err == nil && filepath.Join(s.dir, e.Name()) == s.epochDir(partition, epoch) {
+	names, _ := s.list(partition) // a directory that cannot be read holds no usable epoch
+	for _, name := range names {
+		epoch, err := strconv.ParseUint(name, 10, 64)
+		if err == nil && name == strconv.FormatUint(epoch, 10) {
 			newest = max(newest, epoch)
 		}
 	}
@@ -62,11 +81,9 @@ func (s storage) newestEpoch(partition int) (newest uint64) {
 
 // removeEpochs removes the directories of all epochs of the partition except keep.
 func (s storage) removeEpochs(partition int, keep uint64) error {
-	if !s.isDurable() {
-		return nil
-	}
-	paths, err := filepath.Glob(filepath.Join(s.dir, fmt.Sprintf("%02d-*", partition)))
-	for _, path := range paths {
+	names, err := s.list(partition)
+	for _, name := range names {
+		path := filepath.Join(s.dir, dirPrefix(partition)+name)
 		if path != s.epochDir(partition, keep) {
 			err = errors.Join(err, os.RemoveAll(path))
 		}
