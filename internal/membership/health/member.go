@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"maps"
-	"slices"
+	"sort"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -137,7 +137,7 @@ func slowThreshold(all []time.Duration) time.Duration {
 	if len(all) == 0 {
 		return minSlowLatency
 	}
-	slices.Sort(all)
+	sort.Slice(all, func(i, j int) bool { return all[i] < all[j] })
 	return max(minSlowLatency, slowFactor*all[(len(all)-1)/2])
 }
 
