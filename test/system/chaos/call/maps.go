@@ -40,7 +40,7 @@ const (
 	// Tagged is the name prefix of maps whose entries are tagged by [TagsOf]. It comes after the prefix Partitioned
 	// or Invalidation.
 	Tagged = "tagged "
-	// Lasting is the name prefix of maps whose entries outlast a run, in any release. It comes after all other prefixes.
+	// Lasting is the name prefix of maps whose entries outlast a run, in any release. It follows all other prefixes.
 	Lasting = "lasting "
 	// Awaited is opened with WaitForAll. It has the prefix Lasting.
 	Awaited = "awaited"
