@@ -2,7 +2,6 @@ package integration
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"runtime"
@@ -402,7 +401,10 @@ func BenchmarkLookups(b *testing.B) {
 		}
 		return time.Since(start).Seconds()
 	}
-	load := func(context.Context, int) (record, error) { return record{}, errors.New("a miss") }
+	load := func(_ context.Context, key int) (record, error) {
+		b.Errorf("key %d missed, so the ratios include loads", key)
+		return record{}, nil
+	}
 	for b.Loop() {
 		get := took(func(key int) { m.Get(key) })
 		results.add("MaxStaleness:Get", took(func(key int) { bounded.Get(key) })/get)
