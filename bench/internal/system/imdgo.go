@@ -71,3 +71,34 @@ func (n *imdgoNode) Get(_ context.Context, _ int, key string) ([]byte, error) {
 }
 
 func (n *imdgoNode) Close() error { return n.cache.Close() }
+
+var imdgoPartitionedSystem = System{
+	Name: "imdgo-partitioned", Title: "imdgo with partitions", Ports: 1, Module: imdgoSystem.Module,
+	SkipReason: neverSkip,
+	Open: func(p NodeConfig) (Node, error) {
+		n, err := imdgoSecretSystem.Open(p)
+		if err != nil {
+			return nil, err
+		}
+		return partitionedNode{n.(*imdgoNode)}, nil
+	},
+	Description: "as imdgo with a secret, beside an unused partitioned map of 100 entries with a TTL",
+}
+
+// A partitionedNode shows what the partitions cost the rest of a node.
+type partitionedNode struct{ *imdgoNode }
+
+func (n partitionedNode) Ready(ctx context.Context) error {
+	if err := n.imdgoNode.Ready(ctx); err != nil {
+		return err
+	}
+	m, err := imdgo.OpenPartitionedMap[int, bool](n.cache, "partitioned", imdgo.TTL(time.Hour))
+	if err != nil {
+		return err
+	}
+	entries := make(map[int]bool)
+	for key := range 100 {
+		entries[key] = true
+	}
+	return m.SetMany(ctx, entries)
+}

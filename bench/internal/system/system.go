@@ -72,7 +72,7 @@ const (
 )
 
 // All lists the systems, imdgo first.
-var All = []System{imdgoSystem, imdgoSecretSystem, imdgoTLSSystem, natsSystem, etcdSystem,
+var All = []System{imdgoSystem, imdgoSecretSystem, imdgoTLSSystem, imdgoPartitionedSystem, natsSystem, etcdSystem,
 	redisSystem, redisWaitSystem, redisPipelinedSystem, otterSystem}
 
 // Find returns the system with the given name.
