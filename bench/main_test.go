@@ -146,8 +146,8 @@ func TestServiceFailsNoRequest(t *testing.T) {
 // measureService runs one short round of a case with every cache that is installed, and returns those.
 func measureService(t *testing.T, name string) (r *report.Report, caches []string) {
 	var out bytes.Buffer
-	s, err := parse(strings.Fields("-rounds 1 -duration 500ms -systems redis -caches imdgo,otter,rueidis -cases "+name),
-		&out)
+	s, err := parse(strings.Fields("-rounds 1 -duration 500ms -systems redis -caches imdgo,otter-pubsub,otter,rueidis "+
+		"-cases "+name), &out)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,27 +195,24 @@ func TestServiceRunsPreloadedWithDelays(t *testing.T) {
 			t.Errorf("%s: %v queries per 1,000 reads, want 100 to 150", cache, v)
 		}
 	}
-	if v, ok := r.Lookup(name, "imdgo", report.StaleReads); v > 0 || !ok {
-		t.Errorf("imdgo: %v stale reads, measured = %v; want none", v, ok)
-	}
 }
 
-func TestEveryWorkloadIsReported(t *testing.T) {
+func TestEveryWorkloadAndFaultIsReported(t *testing.T) {
 	r := new(report.Report)
 	for _, w := range readthrough.Workloads {
-		for _, cache := range readthrough.Caches {
-			for _, m := range []report.Metric{report.Mean, report.QueriesPerRead, report.Reads, report.StaleReads} {
-				r.Add(report.DatabasePrefix+w.Name, cache, m, 1)
-			}
-		}
+		r.Add(report.DatabasePrefix+w.Name, "otter", report.Mean, 1234)
 	}
-	var chart bytes.Buffer
-	if err := report.SVG(&chart, r); err != nil {
+	for _, fault := range readthrough.Faults {
+		r.Add(report.FaultCase+"/"+string(fault), "imdgo", report.LongestStale, 5678)
+	}
+	var tables bytes.Buffer
+	if err := report.Markdown(&tables, r); err != nil {
 		t.Fatal(err)
 	}
-	bars := strings.Count(chart.String(), "<rect") - 1
-	if want := 3 * len(readthrough.Workloads) * len(readthrough.Caches); bars != want {
-		t.Errorf("the chart has %d bars, want %d", bars, want)
+	for text, want := range map[string]int{"1.23 µs": len(readthrough.Workloads), "5.68 µs": len(readthrough.Faults)} {
+		if got := strings.Count(tables.String(), text); got != want {
+			t.Errorf("%d rows have %s, want %d:\n%s", got, text, want, &tables)
+		}
 	}
 }
 
@@ -227,9 +224,6 @@ func TestQueriesRunInChild(t *testing.T) {
 		t.Errorf("exit code %d:\n%s", code, &out)
 	}
 }
-
-// recordings maps each flag to what it records.
-var recordings = map[string]recording{"-numbers": mainRecording, "-service-numbers": serviceRecording}
 
 // workOnCopies changes to a directory with copies of the given files, and returns their contents by path.
 func workOnCopies(t *testing.T, paths ...string) map[string]string {
@@ -257,10 +251,10 @@ func readFile(t *testing.T, path string) string {
 	return string(text)
 }
 
-func redrawRecording(t *testing.T, flag string) {
+func redrawRecording(t *testing.T, rec recording) {
 	t.Helper()
 	var out bytes.Buffer
-	if code := run([]string{flag, "-from", recordings[flag].jsonPath}, &out, &out); code != exitOK {
+	if code := run([]string{"-" + rec.flag, "-from", rec.jsonPath}, &out, &out); code != exitOK {
 		t.Fatalf("exit code %d:\n%s", code, &out)
 	}
 }
@@ -268,13 +262,13 @@ func redrawRecording(t *testing.T, flag string) {
 // The test works on copies of the real documents, which must contain the markers.
 func TestRecordingRewritesOnlyItsOwnResults(t *testing.T) {
 	r := &report.Report{Versions: map[string]string{"github.com/inelpandzic/imdgo": "new-commit"}}
-	for flag, rec := range recordings {
-		t.Run(flag, func(t *testing.T) {
+	for _, rec := range recordings {
+		t.Run(rec.flag, func(t *testing.T) {
 			before := workOnCopies(t, projectReadme, benchReadme)
 			if err := writeFile(rec.jsonPath, r.JSON); err != nil {
 				t.Fatal(err)
 			}
-			redrawRecording(t, flag)
+			redrawRecording(t, rec)
 			for path, old := range before {
 				text := readFile(t, path)
 				if strings.Count(text, "new-commit") != 1 {
@@ -290,17 +284,17 @@ func TestRecordingRewritesOnlyItsOwnResults(t *testing.T) {
 
 // No number in the documents was edited by hand, or is left from another run.
 func TestDocumentsShowTheCommittedNumbers(t *testing.T) {
-	for flag, rec := range recordings {
-		t.Run(flag, func(t *testing.T) {
+	for _, rec := range recordings {
+		t.Run(rec.flag, func(t *testing.T) {
 			paths := []string{rec.jsonPath, projectReadme, benchReadme}
 			if rec.svgPath != "" {
 				paths = append(paths, rec.svgPath)
 			}
 			committed := workOnCopies(t, paths...)
-			redrawRecording(t, flag)
+			redrawRecording(t, rec)
 			for path, want := range committed {
 				if readFile(t, path) != want {
-					t.Errorf("%s is outdated: run go run . %s -from %s", path, flag, rec.jsonPath)
+					t.Errorf("%s is outdated: run go run . -%s -from %s", path, rec.flag, rec.jsonPath)
 				}
 			}
 		})

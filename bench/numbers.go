@@ -11,8 +11,10 @@ import (
 )
 
 // A recording is a part of the documents' results that one command measures. Each has its own JSON file and its own
-// block in the READMEs, so that it keeps its commit and machine when the other is measured again.
+// block in the READMEs, so that it keeps its commit and machine when another is measured again.
 type recording struct {
+	flag     string   // that selects it
+	subject  string   // for the flag's usage
 	runs     []string // the flags of each run; the rounds of a case add up over the runs
 	jsonPath string
 	svgPath  string // empty if it has no chart
@@ -20,16 +22,29 @@ type recording struct {
 	summary  func(*report.Report) string // returns the block of the project's README
 }
 
-// The recordings of -service-numbers and -numbers.
-var (
-	serviceRecording = recording{serviceRuns, "service.json", "service.svg", report.ServiceBlock, report.ServiceSummary}
-	mainRecording    = recording{mainRuns, "numbers.json", "", report.MainBlock, report.Summary}
-)
+var recordings = []recording{
+	{"service-numbers", "the service with a database, in about 15 minutes", serviceRuns, "service.json", "service.svg",
+		report.ServiceBlock, report.ServiceSummary},
+	{"fault-numbers", "that service during faults, in about 10 minutes", faultRuns, "faults.json", "",
+		report.FaultBlock, report.FaultSummary},
+	{"numbers", "the other cases of the READMEs, in about 20 minutes", mainRuns, "numbers.json", "",
+		report.MainBlock, report.Summary},
+}
 
-// serviceRuns must take at most 22 minutes together.
+const serviceFlags = " -duration 4s -systems redis -caches imdgo,otter-pubsub,otter,rueidis"
+
+// serviceRuns gives ten rounds only to the workloads in the project's README.
 var serviceRuns = []string{
-	"-cases database -rounds 10 -duration 4s -systems redis -caches imdgo,otter,rueidis",
-	"-cases idle -rounds 10 -idle 5s -systems imdgo-secret -caches imdgo",
+	"-cases database/99x1-hot,database/90x5 -rounds 10" + serviceFlags,
+	"-cases database/99x1-hot -rounds 2 -duration 4s -systems imdgo-secret -caches " + brokenCache,
+	"-cases database/99x5,database/99x1,database/90x1,database/56x1 -rounds 3" + serviceFlags,
+	"-cases idle -rounds 5 -idle 5s -systems imdgo-secret,imdgo-partitioned -caches imdgo",
+}
+
+// faultRuns selects otter only to record its version.
+var faultRuns = []string{
+	"-cases fault -rounds 3 -systems redis -caches imdgo,otter-pubsub,otter",
+	"-cases fault -rounds 1 -systems imdgo-secret -caches " + brokenCache,
 }
 
 // mainRuns must take at most 20 minutes together, so only the cases in the table of the project's README get ten

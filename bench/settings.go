@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/bench/internal/local"
+	"github.com/inelpandzic/imdgo/bench/internal/readthrough"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/bench/internal/suite"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
@@ -33,6 +34,11 @@ type settings struct {
 	summary func(*report.Report) string // of a recording; nil for a single run
 }
 
+// defaultCaches omits brokenCache.
+var defaultCaches = local.Names() + ",otter-pubsub"
+
+const brokenCache = "imdgo-no-invalidation"
+
 const usage = `Usage: go run . [flags]
 
 Compares imdgo with its peers and prints the results. Flags:
@@ -50,15 +56,20 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	}
 	o := &s.options
 	systems := flags.String("systems", system.Names(), "systems to run")
-	caches := flags.String("caches", local.Names(), "in-process caches to run")
+	caches := flags.String("caches", defaultCaches, "in-process caches to run; also "+brokenCache+", as a control")
 	cases := flags.String("cases", "", "case name prefixes to run, such as set, set/leader or "+
 		"set/leader/512; all if empty")
 	callers := flags.String("callers", "1,512", "numbers of concurrent callers")
 	quick := flags.Bool("quick", false, "run one short round of the main cases, in about two minutes; "+
 		"too noisy to quote")
-	recordService := flags.Bool("service-numbers", false, "measure the service with a database within 22 minutes, "+
-		"and write the results to the READMEs; with -quick, only print them")
-	recordMain := flags.Bool("numbers", false, "like -service-numbers, for the other results of the READMEs")
+	var selected []recording
+	for _, r := range recordings {
+		flags.BoolFunc(r.flag, "measure "+r.subject+", and write the results to the READMEs; with -quick, only print them",
+			func(string) error {
+				selected = append(selected, r)
+				return nil
+			})
+	}
 	flags.IntVar(&o.Rounds, "rounds", 5, "rounds per case; results are medians")
 	flags.DurationVar(&o.Duration, "duration", time.Second, "duration of each load, excluding the warm-up")
 	flags.Uint64Var(&o.Keys, "keys", 10_000, "number of keys to write and read")
@@ -66,6 +77,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.IntVar(&o.Products, "products", 500_000, "entries in the cases zipf and uniform; a small cache has 2 %")
 	flags.DurationVar(&o.Idle, "idle", 10*time.Second, "how long to measure an idle cluster")
 	flags.DurationVar(&o.Serve, "serve", 15*time.Second, "how long to load one instance of the HTTP service")
+	flags.DurationVar(&o.FaultTime, "fault-time", 70*time.Second, "how long to observe the service after a fault")
 	flags.IntVar(&o.Rate, "rate", 2000, "requests per second in the case service")
 	flags.StringVar(&o.Dir, "dir", "", "parent of the nodes' directories; an in-memory file system if empty")
 	flags.StringVar(&o.Profiles, "profiles", "profiles", "the directory for profiles")
@@ -85,12 +97,10 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	}
 	err = errors.Join(s.parseSystems(*systems), s.parseCaches(*caches), s.parseCallers(*callers), s.check(flags.Args()))
 	switch {
-	case *recordService && *recordMain:
-		err = errors.Join(err, errors.New("-numbers and -service-numbers must run one after the other"))
-	case *recordService:
-		err = errors.Join(err, s.planRecording(serviceRecording, *quick, stderr))
-	case *recordMain:
-		err = errors.Join(err, s.planRecording(mainRecording, *quick, stderr))
+	case len(selected) > 1:
+		err = errors.Join(err, fmt.Errorf("-%s and -%s must run one after the other", selected[0].flag, selected[1].flag))
+	case len(selected) == 1:
+		err = errors.Join(err, s.planRecording(selected[0], *quick, stderr))
 	case *cases == "" && *quick:
 		o.Cases = []string{"set", "get", "local", "zipf/full", "heap", "failover"}
 	case *cases != "":
@@ -113,6 +123,7 @@ func applyQuickMode(o *suite.Options) {
 	o.Products = min(o.Products, 50_000)
 	o.Idle = min(o.Idle, 3*time.Second)
 	o.Serve = time.Second
+	o.FaultTime = 4 * time.Second
 	o.Rate = 200
 }
 
@@ -123,8 +134,8 @@ func (s *settings) check(rest []string) error {
 		return fmt.Errorf("unexpected argument %q", rest[0])
 	case o.Rounds < 1:
 		return fmt.Errorf("-rounds %d: must be at least 1", o.Rounds)
-	case o.Duration <= 0 || o.Idle <= 0:
-		return fmt.Errorf("-duration %v, -idle %v: must be positive", o.Duration, o.Idle)
+	case o.Duration <= 0 || o.Idle <= 0 || o.FaultTime <= 0:
+		return fmt.Errorf("-duration %v, -idle %v, -fault-time %v: must be positive", o.Duration, o.Idle, o.FaultTime)
 	case o.Serve <= 0 || o.Rate < 1:
 		return fmt.Errorf("-serve %v, -rate %d: must be positive", o.Serve, o.Rate)
 	case o.Products < 1000:
@@ -163,11 +174,11 @@ func (s *settings) parseSystems(list string) error {
 
 func (s *settings) parseCaches(list string) error {
 	for name := range strings.SplitSeq(list, ",") {
-		found, ok := local.Find(name)
+		reason, ok := cacheSkipReason(name)
 		if !ok {
-			return fmt.Errorf("-caches %q: want one of %s", name, local.Names())
+			return fmt.Errorf("-caches %q: want one of %s,%s", name, defaultCaches, brokenCache)
 		}
-		if reason := found.SkipReason(); reason != "" {
+		if reason != "" {
 			s.skipped = append(s.skipped, name+" is skipped: "+reason)
 			continue
 		}
@@ -177,6 +188,19 @@ func (s *settings) parseCaches(list string) error {
 		}
 	}
 	return nil
+}
+
+// cacheSkipReason returns why the named cache cannot run on this machine, or "" if it can.
+func cacheSkipReason(name string) (reason string, exists bool) {
+	if kind, ok := local.Find(name); ok {
+		return kind.SkipReason(), true
+	}
+	kind, exists := readthrough.Find(name)
+	if !kind.NeedsRedis {
+		return "", exists
+	}
+	redis, _ := system.Find("redis")
+	return redis.SkipReason(), true
 }
 
 func (s *settings) parseCallers(list string) error {
@@ -202,7 +226,9 @@ func (s settings) allSteps() []settings {
 // hasClusters reports whether a selected case may run the systems as they describe themselves. The service with a
 // database does not: it has a single Redis server.
 func (s settings) hasClusters() bool {
-	isOther := func(name string) bool { return !strings.HasPrefix(name+"/", report.DatabasePrefix) }
+	isOther := func(name string) bool {
+		return name != report.FaultCase && !strings.HasPrefix(name+"/", report.DatabasePrefix)
+	}
 	return len(s.options.Cases) == 0 || slices.ContainsFunc(s.options.Cases, isOther)
 }
 

@@ -3,6 +3,7 @@ package readthrough
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"time"
 
@@ -12,10 +13,35 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// Caches lists the caches that [Measure] supports.
-var Caches = []string{"imdgo", "otter", "redis", "rueidis"}
+// A Kind is a cache that [Measure] supports.
+type Kind struct {
+	Name       string
+	NeedsRedis bool
+	shares     sharing
+	open       func(ServeArgs) (cache, error)
+}
+
+// Kinds lists the caches. The last is broken on purpose: a count of stale reads must tell it from the first.
+var Kinds = []Kind{
+	{"imdgo", false, sharesEntries, openImdgo},
+	{"otter-pubsub", true, sharesInvalidations, openPubSub},
+	{"otter", false, sharesNothing, func(a ServeArgs) (cache, error) { return newOtter(a.TTL) }},
+	{"redis", true, sharesEntries, func(a ServeArgs) (cache, error) { return newRedis(a.RedisAddr, a.TTL), nil }},
+	{"rueidis", true, sharesEntries, func(a ServeArgs) (cache, error) { return newRueidis(a.RedisAddr, a.TTL) }},
+	{"imdgo-no-invalidation", false, sharesEntries, openImdgoWithoutInvalidation},
+}
+
+// Find returns the kind with the given name.
+func Find(name string) (Kind, bool) {
+	i := slices.IndexFunc(Kinds, func(k Kind) bool { return k.Name == name })
+	if i < 0 {
+		return Kind{}, false
+	}
+	return Kinds[i], true
+}
 
 // The capacities exceed what any workload caches.
 const (
@@ -32,12 +58,17 @@ type cache interface {
 	set(ctx context.Context, id int, r row, ttl time.Duration) error
 }
 
-type imdgoCache struct{ rows *imdgo.Map[int, row] }
+type imdgoCache struct {
+	cache *imdgo.Cache
+	rows  *imdgo.Map[int, row]
+}
 
 func newImdgo(c *imdgo.Cache, ttl time.Duration) (imdgoCache, error) {
 	rows, err := imdgo.OpenMap[int, row](c, "rows", imdgo.TTL(ttl))
-	return imdgoCache{rows}, err
+	return imdgoCache{c, rows}, err
 }
+
+func (c imdgoCache) isLeader() bool { return c.cache.Stats().Role == monitor.RoleLeader }
 
 func (c imdgoCache) getOrLoad(ctx context.Context, id int, load loader) (row, error) {
 	return c.rows.GetOrLoad(ctx, id, load)
@@ -48,6 +79,10 @@ func (c imdgoCache) invalidate(ctx context.Context, id int) error { return c.row
 func (c imdgoCache) set(ctx context.Context, id int, r row, ttl time.Duration) error {
 	return c.rows.Set(ctx, id, r, imdgo.TTL(ttl))
 }
+
+type imdgoWithoutInvalidation struct{ imdgoCache }
+
+func (imdgoWithoutInvalidation) invalidate(context.Context, int) error { return nil }
 
 // An otterCache belongs to one instance, so an invalidation does not reach the others.
 type otterCache struct{ rows *otter.Cache[int, row] }

@@ -26,6 +26,12 @@ func (*Host) Measure(m Measurement, r *Result) (err error) {
 	return err
 }
 
+// MeasureFaults calls [MeasureFaults].
+func (*Host) MeasureFaults(m Measurement, r *map[Fault]FaultResult) (err error) {
+	*r, err = MeasureFaults(context.Background(), m)
+	return err
+}
+
 // ServeArgs describes an instance.
 type ServeArgs struct {
 	Cache        string
@@ -39,7 +45,11 @@ type ServeArgs struct {
 
 // Serve starts an instance, which runs until the process exits, and reports its HTTP address once it is ready.
 func (h *Host) Serve(args ServeArgs, addr *string) error {
-	c, err := openCache(args)
+	kind, ok := Find(args.Cache)
+	if !ok {
+		return fmt.Errorf("unknown cache %q", args.Cache)
+	}
+	c, err := kind.open(args)
 	if err != nil {
 		return err
 	}
@@ -62,6 +72,19 @@ func (h *Host) Store(args StoreArgs, _ *struct{}) error {
 // Touch reads rows through the instance's cache.
 func (h *Host) Touch(ids []int, _ *struct{}) error { return h.service.touch(context.Background(), ids) }
 
+// Commit updates rows in the database, but does not invalidate them. The caller then kills the process.
+func (h *Host) Commit(ids []int, _ *struct{}) error {
+	_, err := h.service.database.update(context.Background(), ids)
+	return err
+}
+
+// IsLeader reports whether the instance's cache is the leader of an imdgo cluster.
+func (h *Host) IsLeader(_ struct{}, isLeader *bool) error {
+	c, isImdgo := h.service.cache.(interface{ isLeader() bool })
+	*isLeader = isImdgo && c.isLeader()
+	return nil
+}
+
 // Collect collects the garbage of the preload.
 func (*Host) Collect(_ struct{}, _ *struct{}) error {
 	runtime.GC()
@@ -74,18 +97,12 @@ func (*Host) CPU(_ struct{}, cpu *time.Duration) (err error) {
 	return err
 }
 
-func openCache(args ServeArgs) (cache, error) {
-	switch args.Cache {
-	case "imdgo":
-		return openImdgo(args)
-	case "otter":
-		return newOtter(args.TTL)
-	case "redis":
-		return newRedis(args.RedisAddr, args.TTL), nil
-	case "rueidis":
-		return newRueidis(args.RedisAddr, args.TTL)
+func openImdgoWithoutInvalidation(args ServeArgs) (cache, error) {
+	c, err := openImdgo(args)
+	if err != nil {
+		return nil, err
 	}
-	return nil, fmt.Errorf("unknown cache %q", args.Cache)
+	return imdgoWithoutInvalidation{c.(imdgoCache)}, nil
 }
 
 func openImdgo(args ServeArgs) (cache, error) {

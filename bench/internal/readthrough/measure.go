@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -29,7 +30,7 @@ const (
 // A Measurement is one round of a workload with one cache.
 type Measurement struct {
 	Workload Workload
-	Cache    string // one of Caches
+	Cache    string // the name of a [Kind]
 	Seed     uint64 // determines the requests
 	Duration time.Duration
 }
@@ -37,30 +38,12 @@ type Measurement struct {
 // Measure runs m on new processes. Each instance is a child that runs this program in the same environment, where it
 // must serve a [Host]. The database and the clients run in this process.
 func Measure(ctx context.Context, m Measurement) (r Result, err error) {
-	t := newTraffic(m.Workload, m.Seed)
-	preloads, versions := replay(t, m.Cache != "otter")
-	db := newDatabase(m.Workload.Query, versions)
-	listenAddr, dialAddr, err := m.Workload.newAddr()
-	if err != nil {
-		return Result{}, err
-	}
-	server, _, err := serve(db, listenAddr)
-	if err != nil {
-		return Result{}, err
-	}
-	defer server.Close()
-
 	var d deployment
 	defer func() { err = errors.Join(err, d.stop()) }()
-	tables, err := d.start(ctx, m, dialAddr)
+	g, err := d.start(ctx, m, newTraffic(m.Workload, m.Seed))
 	if err != nil {
-		return Result{}, fmt.Errorf("starting the instances: %w", err)
+		return Result{}, err
 	}
-	if err := d.preload(ctx, m, preloads); err != nil {
-		return Result{}, fmt.Errorf("preloading: %w", err)
-	}
-
-	g := &generator{traffic: t, database: db, instances: tables, versions: versions}
 	if _, err := g.run(ctx, warmup); err != nil {
 		return Result{}, err
 	}
@@ -92,51 +75,86 @@ func (w Workload) newAddr() (listenAddr, dialAddr string, err error) {
 	return netip.AddrPortFrom(delay.Local, port).String(), netip.AddrPortFrom(delay.Remote, port).String(), nil
 }
 
-// A deployment holds the processes of a service.
+// A deployment holds the database and the processes of a service.
 type deployment struct {
+	database  *http.Server
+	args      ServeArgs // without the addresses of one instance
+	bindAddrs []string  // by instance
 	instances []*subprocess.Process
 	redis     system.Node // nil unless the cache needs a server
+	redisAddr string      // on which it listens
 }
 
-// start starts the processes, and returns a client of each instance once all are ready.
-func (d *deployment) start(ctx context.Context, m Measurement, databaseAddr string) ([]table, error) {
-	args := ServeArgs{Cache: m.Cache, TTL: m.Workload.TTL, DatabaseAddr: databaseAddr}
-	if m.Cache == "redis" || m.Cache == "rueidis" {
-		listenAddr, dialAddr, err := m.Workload.newAddr()
-		if err != nil {
-			return nil, err
-		}
-		d.redis, err = system.StartRedisServerAt(ctx, listenAddr)
-		if err != nil {
-			return nil, err
-		}
-		args.RedisAddr = dialAddr
+// start starts everything, and preloads the caches. It returns a generator that continues the traffic.
+func (d *deployment) start(ctx context.Context, m Measurement, t *traffic) (*generator, error) {
+	kind, ok := Find(m.Cache)
+	if !ok {
+		return nil, fmt.Errorf("unknown cache %q", m.Cache)
 	}
-	var bindAddrs []string
+	preloads := replay(t, kind.shares)
+	db := newDatabase(m.Workload.Query, m.Workload.Rows)
+	if err := d.startServers(ctx, m.Workload, kind, db); err != nil {
+		return nil, fmt.Errorf("starting the servers: %w", err)
+	}
+	tables, err := d.startInstances(ctx, m.Workload)
+	if err != nil {
+		return nil, fmt.Errorf("starting the instances: %w", err)
+	}
+	if err := d.preload(ctx, m, preloads); err != nil {
+		return nil, fmt.Errorf("preloading: %w", err)
+	}
+	return newGenerator(t, db, tables), nil
+}
+
+// startServers starts the database and, if the cache needs it, Redis.
+func (d *deployment) startServers(ctx context.Context, w Workload, kind Kind, db *database) error {
+	listenAddr, dialAddr, err := w.newAddr()
+	if err != nil {
+		return err
+	}
+	d.args = ServeArgs{Cache: kind.Name, TTL: w.TTL, DatabaseAddr: dialAddr}
+	d.database, _, err = serve(db, listenAddr)
+	if err != nil || !kind.NeedsRedis {
+		return err
+	}
+	d.redisAddr, d.args.RedisAddr, err = w.newAddr()
+	if err != nil {
+		return err
+	}
+	d.redis, err = system.StartRedisServerAt(ctx, d.redisAddr)
+	return err
+}
+
+// startInstances returns a client of each instance once all are ready.
+func (d *deployment) startInstances(ctx context.Context, w Workload) ([]table, error) {
 	for range instances {
-		listenAddr, dialAddr, err := m.Workload.newAddr()
+		listenAddr, dialAddr, err := w.newAddr()
 		if err != nil {
 			return nil, err
 		}
-		bindAddrs = append(bindAddrs, listenAddr)
-		args.Members = append(args.Members, dialAddr)
+		d.bindAddrs = append(d.bindAddrs, listenAddr)
+		d.args.Members = append(d.args.Members, dialAddr)
 		p, err := subprocess.Start(instanceCommand())
 		if err != nil {
 			return nil, err
 		}
 		d.instances = append(d.instances, p)
 	}
-
 	tables := make([]table, instances)
-	err := d.onAll(ctx, func(ctx context.Context, i int, p *subprocess.Process) error {
-		own := args
-		own.BindAddr = bindAddrs[i]
-		own.AdvertiseAddr = args.Members[i]
-		client := new(remoteTable)
-		tables[i] = client
-		return p.Call(ctx, "Serve", own, &client.addr)
+	err := d.onAll(ctx, func(ctx context.Context, i int, p *subprocess.Process) (err error) {
+		tables[i], err = d.serve(ctx, p, d.bindAddrs[i], d.args.Members[i])
+		return err
 	})
 	return tables, err
+}
+
+// serve makes p an instance, and returns its client once it is ready.
+func (d *deployment) serve(ctx context.Context, p *subprocess.Process, bindAddr, advertiseAddr string) (table, error) {
+	args := d.args
+	args.BindAddr = bindAddr
+	args.AdvertiseAddr = advertiseAddr
+	client := new(remoteTable)
+	return client, p.Call(ctx, "Serve", args, &client.addr)
 }
 
 func instanceCommand() *exec.Cmd {
@@ -198,12 +216,15 @@ func (d *deployment) cpu(ctx context.Context) (total time.Duration, err error) {
 	return total + server.CPU, err
 }
 
-func (d *deployment) stop() error {
+func (d *deployment) stop() (err error) {
 	for _, p := range d.instances {
 		p.Kill()
 	}
-	if d.redis == nil {
-		return nil
+	if d.database != nil {
+		err = d.database.Close()
 	}
-	return d.redis.Close()
+	if d.redis != nil {
+		err = errors.Join(err, d.redis.Close())
+	}
+	return err
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -23,9 +24,9 @@ const (
 
 // A Workload describes the service and its traffic.
 type Workload struct {
-	Name     string        // the percentage of hits in a cache that the instances share, and Reads
+	Name     string        // the percentage of hits in a shared cache with uniform updates, and Reads
 	Rows     int           // in the database
-	Exponent float64       // of the Zipf distribution of the reads; updates are uniform
+	Exponent float64       // of the Zipf distribution of the reads
 	Reads    int           // per request, each after the one before
 	Rate     int           // requests per second to the service as a whole
 	TTL      time.Duration // of every entry
@@ -33,16 +34,20 @@ type Workload struct {
 	// Delay is how long a packet takes between an instance and the database, Redis or another instance. Unless it is
 	// zero, [Measure] must run in the namespace of package delay.
 	Delay time.Duration
+	// HotUpdates makes the updates follow the distribution of the reads. Otherwise they are uniform. Hardly any read
+	// then follows an update of its row, so a round cannot tell whether invalidations work.
+	HotUpdates bool
 }
 
 // Workloads lists what the benchmark measures. At these rates, two cores are less than 60 % busy with any cache.
 // README.md and the labels in package report quote the parameters.
 var Workloads = []Workload{
-	{"99x5", 20_000, 1.47, 5, 300, 10 * time.Minute, time.Millisecond, oneWay},
-	{"99x1", 20_000, 1.6, 1, 500, 10 * time.Minute, time.Millisecond, oneWay},
-	{"90x5", 100_000, 1.2, 5, 300, 80 * time.Second, 10 * time.Millisecond, oneWay},
-	{"90x1", 20_000, 1.2, 1, 500, 90 * time.Second, time.Millisecond, oneWay},
-	{"56x1", 20_000, 1.01, 1, 500, 3500 * time.Millisecond, time.Millisecond, 0},
+	{"99x1-hot", 20_000, 1.6, 1, 500, 10 * time.Minute, time.Millisecond, oneWay, true},
+	{"90x5", 100_000, 1.2, 5, 300, 80 * time.Second, 10 * time.Millisecond, oneWay, false},
+	{"99x5", 20_000, 1.47, 5, 300, 10 * time.Minute, time.Millisecond, oneWay, false},
+	{"99x1", 20_000, 1.6, 1, 500, 10 * time.Minute, time.Millisecond, oneWay, false},
+	{"90x1", 20_000, 1.2, 1, 500, 90 * time.Second, time.Millisecond, oneWay, false},
+	{"56x1", 20_000, 1.01, 1, 500, 3500 * time.Millisecond, time.Millisecond, 0, false},
 }
 
 // A request reads rows, or updates one.
@@ -58,11 +63,12 @@ type traffic struct {
 	Workload
 	random *rand.Rand
 	zipf   func() int
+	spared []int // rows that no request updates
 }
 
 func newTraffic(w Workload, seed uint64) *traffic {
 	random := rand.New(rand.NewPCG(seed, 1))
-	return &traffic{w, random, load.ZipfFrom(random, w.Rows, w.Exponent)}
+	return &traffic{Workload: w, random: random, zipf: load.ZipfFrom(random, w.Rows, w.Exponent)}
 }
 
 func (t *traffic) next() request {
@@ -72,7 +78,7 @@ func (t *traffic) next() request {
 		isUpdate: t.random.Float64() < updateShare,
 	}
 	if r.isUpdate {
-		r.ids = []int{t.random.IntN(t.Rows)}
+		r.ids = []int{t.rowToUpdate()}
 		return r
 	}
 	r.ids = make([]int, t.Reads)
@@ -82,13 +88,31 @@ func (t *traffic) next() request {
 	return r
 }
 
+func (t *traffic) rowToUpdate() int {
+	for {
+		var id int
+		if t.HotUpdates {
+			id = t.zipf()
+		} else {
+			id = t.random.IntN(t.Rows)
+		}
+		if !slices.Contains(t.spared, id) {
+			return id
+		}
+	}
+}
+
 // A Result describes the requests of one measurement.
 type Result struct {
 	Latencies       []time.Duration // of the requests that read
 	UpdateLatencies []time.Duration
 	Reads           int // of rows
 	// Stale counts the reads that returned an older row than an update that had returned before their request started.
-	Stale      int
+	Stale int
+	// LongestStale is the longest time from such an update to such a read, and LastStale the start of the last one.
+	LongestStale time.Duration
+	LastStale    time.Time
+
 	QueryTimes []time.Duration // timers make them longer than Workload.Query
 	CPU        time.Duration   // of the instances and the Redis server
 	Busy       float64         // the share of the machine's CPU time that was in use; 0 if unknown
@@ -108,14 +132,26 @@ type generator struct {
 	database  *database
 	instances []table
 
-	mu       sync.Mutex // guards the fields below
-	versions []int      // by ID, the highest version whose update has returned
-	result   Result
+	mu      sync.Mutex               // guards the fields below
+	updates map[int][]finishedUpdate // by ID, in the order in which they have returned
+	result  Result
+}
+
+// A finishedUpdate is a version that readers must see from a certain time.
+type finishedUpdate struct {
+	version int
+	at      time.Time
+}
+
+func newGenerator(t *traffic, db *database, instances []table) *generator {
+	return &generator{traffic: t, database: db, instances: instances, updates: make(map[int][]finishedUpdate)}
 }
 
 // run sends requests for the given time, and waits for the responses. It stops at the first failure.
 func (g *generator) run(ctx context.Context, d time.Duration) (Result, error) {
+	g.mu.Lock()
 	g.result = Result{}
+	g.mu.Unlock()
 	g.database.takeQueries()
 	requests, sending := errgroup.WithContext(ctx)
 	start := time.Now()
@@ -133,18 +169,13 @@ func (g *generator) run(ctx context.Context, d time.Duration) (Result, error) {
 	if err := requests.Wait(); err != nil {
 		return Result{}, err
 	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
 	g.result.QueryTimes = g.database.takeQueries()
 	return g.result, context.Cause(ctx)
 }
 
 func (g *generator) read(ctx context.Context, instance table, ids []int) error {
-	current := make([]int, len(ids))
-	g.mu.Lock()
-	for i, id := range ids {
-		current[i] = g.versions[id]
-	}
-	g.mu.Unlock()
-
 	start := time.Now()
 	rows, err := instance.read(ctx, ids)
 	latency := time.Since(start)
@@ -160,11 +191,31 @@ func (g *generator) read(ctx context.Context, instance table, ids []int) error {
 		if got.Product.ID != int64(ids[i]) {
 			return fmt.Errorf("reading row %d: got row %d", ids[i], got.Product.ID)
 		}
-		if got.Version < current[i] {
-			g.result.Stale++
-		}
+		g.checkFreshness(ids[i], got.Version, start)
 	}
 	return nil
+}
+
+// checkFreshness records a read that started at the given time, if it is stale. The caller holds mu.
+func (g *generator) checkFreshness(id, version int, start time.Time) {
+	updates := g.updates[id]
+	i := slices.IndexFunc(updates, func(u finishedUpdate) bool { return u.version > version })
+	if i < 0 || !updates[i].at.Before(start) {
+		return
+	}
+	g.result.Stale++
+	g.result.LongestStale = max(g.result.LongestStale, start.Sub(updates[i].at))
+	if start.After(g.result.LastStale) {
+		g.result.LastStale = start
+	}
+}
+
+// finishUpdate records that later reads must not return older rows. The caller holds mu.
+func (g *generator) finishUpdate(rows []row) {
+	for _, r := range rows {
+		id := int(r.Product.ID)
+		g.updates[id] = append(g.updates[id], finishedUpdate{r.Version, time.Now()})
+	}
 }
 
 func (g *generator) update(ctx context.Context, instance table, id int) error {
@@ -177,6 +228,6 @@ func (g *generator) update(ctx context.Context, instance table, id int) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.result.UpdateLatencies = append(g.result.UpdateLatencies, latency)
-	g.versions[id] = max(g.versions[id], rows[0].Version)
+	g.finishUpdate(rows)
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -17,7 +18,8 @@ import (
 // In the steady state, each entry of a shared cache stands for one miss within the last TTL.
 func TestWorkloadsAreNamedAfterTheirHits(t *testing.T) {
 	for _, w := range Workloads {
-		preloads, _ := replay(newTraffic(w, 1), true)
+		w.HotUpdates = false
+		preloads := replay(newTraffic(w, 1), sharesEntries)
 		entries := 0
 		for _, p := range preloads {
 			entries += len(p.Loaded)
@@ -36,31 +38,36 @@ func TestWorkloadsAreNamedAfterTheirHits(t *testing.T) {
 	}
 }
 
-// small is a workload whose TTLs pass quickly in virtual time, and whose local caches hold many stale rows.
+// small is a workload whose TTLs pass quickly in virtual time.
 var small = Workload{Rows: 500, Exponent: 0.5, Reads: 2, Rate: 500, TTL: 10 * time.Second}
 
 func TestAllCachesGetTheSameRequests(t *testing.T) {
 	shared := newTraffic(small, 1)
 	local := newTraffic(small, 1)
-	_, sharedVersions := replay(shared, true)
-	_, localVersions := replay(local, false)
-	if !reflect.DeepEqual(sharedVersions, localVersions) || !reflect.DeepEqual(shared.next(), local.next()) {
+	replay(shared, sharesEntries)
+	replay(local, sharesNothing)
+	if !reflect.DeepEqual(shared.next(), local.next()) {
 		t.Error("the requests depend on the cache")
 	}
 }
 
-func TestUpdatesAreUniform(t *testing.T) {
-	_, versions := replay(newTraffic(Workload{Rows: 10, Exponent: 2, Reads: 1, Rate: 1000, TTL: time.Minute}, 1), true)
-	for id, updates := range versions {
-		if updates < 130 || updates > 230 {
-			t.Errorf("row %d has %d updates, want about 180", id, updates)
+func TestUpdatesAreUniformOrFollowTheReads(t *testing.T) {
+	for isHot, want := range map[bool]float64{false: 0.1, true: 0.645} {
+		traffic := newTraffic(Workload{Rows: 10, Exponent: 2, HotUpdates: isHot}, 1)
+		updates := make([]float64, traffic.Rows)
+		for range 2000 {
+			updates[traffic.rowToUpdate()]++
+		}
+		share := slices.Max(updates) / 2000
+		if math.Abs(share-want) > 0.04 {
+			t.Errorf("hot: %v; the most popular row gets %.3f of the updates, want about %v", isHot, share, want)
 		}
 	}
 }
 
 // newOtterService returns a generator for instances with an otter each, in this process.
-func newOtterService(t *testing.T, traffic *traffic, preloads [instances]Preload, versions []int) *generator {
-	g := &generator{traffic: traffic, database: newDatabase(0, versions), versions: versions}
+func newOtterService(t *testing.T, traffic *traffic, preloads [instances]Preload) *generator {
+	g := newGenerator(traffic, newDatabase(0, traffic.Rows), nil)
 	for _, p := range preloads {
 		c, err := newOtter(traffic.TTL)
 		if err != nil {
@@ -76,45 +83,50 @@ func newOtterService(t *testing.T, traffic *traffic, preloads [instances]Preload
 	return g
 }
 
-// A short run after a preload has the queries and stale reads of caches that have really been running.
+// A short run after a preload has the queries of caches that have really been running.
 func TestPreloadIsTheSteadyState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		run := func(g *generator, d time.Duration) (queries, stale float64) {
+		run := func(g *generator, d time.Duration) (queries float64) {
 			r, err := g.run(t.Context(), d)
 			if err != nil {
 				t.Fatal(err)
 			}
-			return r.QueriesPerThousand(), 1000 * float64(r.Stale) / float64(r.Reads)
+			return r.QueriesPerThousand()
 		}
-		running := newOtterService(t, newTraffic(small, 0), [instances]Preload{}, make([]int, small.Rows))
+		running := newOtterService(t, newTraffic(small, 0), [instances]Preload{})
 		run(running, 2*small.TTL)
-		wantQueries, wantStale := run(running, 10*small.TTL)
+		want := run(running, 10*small.TTL)
 
 		const rounds = 20
-		var queries, stale float64
+		var got float64
 		for seed := range uint64(rounds) {
 			traffic := newTraffic(small, seed)
-			preloads, versions := replay(traffic, false)
-			q, s := run(newOtterService(t, traffic, preloads, versions), small.TTL/10)
-			queries += q / rounds
-			stale += s / rounds
+			got += run(newOtterService(t, traffic, replay(traffic, sharesNothing)), small.TTL/10) / rounds
 		}
-		t.Logf("per 1,000 reads: %.0f and %.0f queries, %.1f and %.1f stale", queries, wantQueries, stale, wantStale)
-		if math.Abs(queries/wantQueries-1) > 0.15 || math.Abs(stale/wantStale-1) > 0.25 {
-			t.Error("the preloaded caches differ from the running ones")
+		if math.Abs(got/want-1) > 0.15 {
+			t.Errorf("%.0f queries per 1,000 reads after a preload, and %.0f in running caches", got, want)
 		}
 	})
 }
 
-func TestSharedCacheStartsWithoutStaleRows(t *testing.T) {
-	preloads, versions := replay(newTraffic(small, 1), true)
-	for _, p := range preloads {
-		for _, e := range p.Loaded {
-			if e.Version != versions[e.ID] {
-				t.Errorf("row %d has version %d, want %d", e.ID, e.Version, versions[e.ID])
-			}
+func TestReadIsStaleOnlyAfterItsUpdateHasReturned(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGenerator(nil, nil, nil)
+		before := time.Now()
+		for version := 1; version <= 2; version++ {
+			time.Sleep(time.Second)
+			g.finishUpdate([]row{newRow(7, version)})
 		}
-	}
+		time.Sleep(time.Second)
+		g.checkFreshness(7, 0, before)
+		g.checkFreshness(7, 2, time.Now())
+		g.checkFreshness(8, 0, time.Now())
+		g.checkFreshness(7, 0, time.Now())
+		g.checkFreshness(7, 1, time.Now())
+		if r := g.result; r.Stale != 2 || r.LongestStale != 2*time.Second {
+			t.Errorf("got %d stale reads, for up to %v; want 2, for up to 2s", r.Stale, r.LongestStale)
+		}
+	})
 }
 
 // A brokenCache responds to every read with the same row and error.
@@ -127,7 +139,7 @@ type brokenCache struct {
 func (c brokenCache) getOrLoad(context.Context, int, loader) (row, error) { return c.row, c.err }
 
 func TestWrongRowFailsTheRun(t *testing.T) {
-	g := &generator{versions: make([]int, 2)}
+	g := newGenerator(nil, nil, nil)
 	err := g.read(t.Context(), service{cache: brokenCache{}}, []int{0, 1})
 	if err == nil || !strings.Contains(err.Error(), "got row 0") {
 		t.Errorf("got %v, want an error about row 0", err)

@@ -21,8 +21,8 @@ const (
 
 // An Entry is a cached row.
 type Entry struct {
-	ID, Version int
-	Expiry      time.Duration // from the end of the replay
+	ID     int
+	Expiry time.Duration // from the end of the replay
 }
 
 // A Preload describes what one instance has done to the entries that are cached at the end of a replay.
@@ -35,23 +35,29 @@ type Preload struct {
 type modelEntry struct {
 	wasLoaded bool
 	expiry    time.Duration
-	version   int
 	loader    int
 	wasHitBy  [instances]bool
 }
 
-// replay applies several TTLs of traffic to a model of one shared cache, or of a local cache per instance. It returns
-// the instances' preloads, and the version of each row in the database. A local cache thus starts with the stale
-// rows that it has earned.
-func replay(t *traffic, isShared bool) (preloads [instances]Preload, versions []int) {
+// A sharing describes what the caches of the instances have in common.
+type sharing int
+
+const (
+	sharesNothing sharing = iota
+	sharesInvalidations
+	sharesEntries
+)
+
+// replay applies several TTLs of traffic to a model of the caches, and returns the instances' preloads. It decides only
+// which rows are cached. All start at version 0, as in the database, so every stale read happens in the measurement.
+func replay(t *traffic, shares sharing) [instances]Preload {
 	caches := make([][]modelEntry, instances)
-	if isShared {
+	if shares == sharesEntries {
 		caches = caches[:1]
 	}
 	for i := range caches {
 		caches[i] = make([]modelEntry, t.Rows)
 	}
-	versions = make([]int, t.Rows)
 	phases := rand.New(rand.NewPCG(t.random.Uint64(), 2)) // separate, so that all caches get the same requests
 
 	start := -replayedTTLs * t.TTL
@@ -61,8 +67,11 @@ func replay(t *traffic, isShared bool) (preloads [instances]Preload, versions []
 		for _, id := range r.ids {
 			e := &caches[r.instance%len(caches)][id]
 			switch {
+			case r.isUpdate && shares == sharesInvalidations:
+				for _, cache := range caches {
+					cache[id].expiry = start
+				}
 			case r.isUpdate:
-				versions[id]++
 				e.expiry = start
 			case e.wasLoaded && now < e.expiry:
 				e.wasHitBy[r.instance] = true
@@ -71,11 +80,11 @@ func replay(t *traffic, isShared bool) (preloads [instances]Preload, versions []
 				if !e.wasLoaded && now < start+t.TTL { // or the popular rows would always expire together
 					ttl = time.Duration(phases.Int64N(int64(ttl)))
 				}
-				*e = modelEntry{wasLoaded: true, expiry: now + ttl, version: versions[id], loader: r.instance}
+				*e = modelEntry{wasLoaded: true, expiry: now + ttl, loader: r.instance}
 			}
 		}
 	}
-	return preloadsOf(caches), versions
+	return preloadsOf(caches)
 }
 
 func preloadsOf(caches [][]modelEntry) (preloads [instances]Preload) {
@@ -84,7 +93,7 @@ func preloadsOf(caches [][]modelEntry) (preloads [instances]Preload) {
 			if e.expiry <= 0 {
 				continue
 			}
-			preloads[e.loader].Loaded = append(preloads[e.loader].Loaded, Entry{id, e.version, e.expiry})
+			preloads[e.loader].Loaded = append(preloads[e.loader].Loaded, Entry{id, e.expiry})
 			for instance, wasHit := range e.wasHitBy {
 				if wasHit {
 					preloads[instance].Hit = append(preloads[instance].Hit, id)
@@ -99,7 +108,7 @@ func preloadsOf(caches [][]modelEntry) (preloads [instances]Preload) {
 func (s service) store(ctx context.Context, entries []Entry, start time.Time) error {
 	return forEach(entries, func(e Entry) error {
 		ttl := max(time.Until(start.Add(e.Expiry)), time.Millisecond)
-		return s.cache.set(ctx, e.ID, newRow(e.ID, e.Version), ttl)
+		return s.cache.set(ctx, e.ID, newRow(e.ID, 0), ttl)
 	})
 }
 

@@ -2,7 +2,6 @@ package readthrough
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -33,9 +32,9 @@ type database struct {
 	queries  []time.Duration // how long each read took
 }
 
-// newDatabase returns a database with the given versions, followed by the rows of [practiceRows].
-func newDatabase(delay time.Duration, versions []int) *database {
-	return &database{delay: delay, versions: slices.Concat(versions, make([]int, instances*practiceLoads))}
+// newDatabase returns a database with the given number of rows, followed by those of [practiceRows].
+func newDatabase(delay time.Duration, rows int) *database {
+	return &database{delay: delay, versions: make([]int, rows+instances*practiceLoads)}
 }
 
 // read returns the rows as they were at the start, so an update can overtake it.

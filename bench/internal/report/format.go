@@ -41,6 +41,9 @@ func Count(v float64) string {
 
 // formatInt formats v as an integer with thousands separators.
 func formatInt(v float64) string {
+	if v < 0 {
+		return "-" + formatInt(-v)
+	}
 	text := fmt.Sprintf("%.0f", v)
 	for i := len(text) - 3; i > 0; i -= 3 {
 		text = text[:i] + "," + text[i:]
@@ -51,13 +54,13 @@ func formatInt(v float64) string {
 // Format formats a value of this metric.
 func (m Metric) Format(v float64) string {
 	switch m {
-	case P50, P99, Max, CPUPerOp, Time, CollectorPerOp, Mean, QueryTime, UpdateTime:
+	case P50, P99, Max, CPUPerOp, Time, CollectorPerOp, Mean, QueryTime, UpdateTime, LongestStale, LongestUpdate:
 		return Duration(v)
 	case HeapBytes, RSSBytes, LogBytes:
 		return fmt.Sprintf("%.0f B", v)
 	case Resident, LiveHeap:
 		return formatInt(v/(1<<20)) + " MiB"
-	case Collections, Queries, TotalQueries, PeakQueries, Reads, StaleReads:
+	case Collections, Queries, TotalQueries, PeakQueries, ExtraQueries, Reads, StaleReads, Retries:
 		return formatInt(v)
 	case CorePercent:
 		return fmt.Sprintf("%.2f %%", v)

@@ -6,20 +6,32 @@ import "slices"
 const DatabasePrefix = "database/"
 
 // A databaseWorkload describes one case of the service with a database.
-type databaseWorkload struct{ name, label string }
+type databaseWorkload struct {
+	name, label string
+	// hasHotUpdates is true if updates follow the reads. Otherwise they rarely concern a cached row, so that a broken
+	// invalidation would cause no stale read either.
+	hasHotUpdates bool
+}
 
 var databaseWorkloads = []databaseWorkload{
-	{DatabasePrefix + "99x5", "99 % hits, five reads, 1 ms query"},
-	{DatabasePrefix + "99x1", "99 % hits, one read, 1 ms query"},
-	{DatabasePrefix + "90x5", "90 % hits, five reads, 10 ms query"},
-	{DatabasePrefix + "90x1", "90 % hits, one read, 1 ms query"},
-	{DatabasePrefix + "56x1", "56 % hits, one read, 1 ms query, loopback"},
+	{DatabasePrefix + "99x1-hot", "Popular rows change, one read, 1 ms query", true},
+	{DatabasePrefix + "90x5", "90 % hits, five reads, 10 ms query", false},
+	{DatabasePrefix + "99x5", "99 % hits, five reads, 1 ms query", false},
+	{DatabasePrefix + "99x1", "99 % hits, one read, 1 ms query", false},
+	{DatabasePrefix + "90x1", "90 % hits, one read, 1 ms query", false},
+	{DatabasePrefix + "56x1", "56 % hits, one read, 1 ms query, loopback", false},
 }
+
+// readmeWorkloads are those that the project's README shows.
+var readmeWorkloads = databaseWorkloads[:2]
+
+const pubSubName = "otter-pubsub"
 
 // databaseCaches lists the caches that the project's README compares, with their labels.
 var databaseCaches = []struct{ name, label string }{
 	{imdgoName, imdgoName},
-	{"otter", "otter per instance"},
+	{pubSubName, "otter with pub/sub"},
+	{"otter", "otter alone"},
 	{"redis", "Redis"},
 	{"rueidis", "rueidis"},
 }
@@ -42,7 +54,7 @@ func (r *Report) costTable() table {
 	return table{
 		title: "A service with a database: stale reads, queries and CPU time",
 		caption: "Medians of the rounds, and their ranges. Stale reads are those of all rounds, followed by the " +
-			"median and range of one.",
+			"median and range of one. Only where popular rows change do enough reads follow an update to show them.",
 		header: []string{"workload", "", "stale reads", "per round", "queries per 1,000 reads", "CPU per request",
 			"the machine was busy"},
 		rows: r.databaseRows(func(name, cache string) []string {

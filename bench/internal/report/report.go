@@ -66,6 +66,13 @@ const (
 	QueryTime      Metric = "ns per query"
 	UpdateTime     Metric = "mean ns of an update"
 	BusyPercent    Metric = "percent of the machine"
+
+	// Metrics of that service during a fault.
+	LongestStale  Metric = "longest ns from an update to a stale read"
+	StillStale    Metric = "1 if reads were stale until the end"
+	ExtraQueries  Metric = "queries beyond those without a fault"
+	LongestUpdate Metric = "longest ns of an update"
+	Retries       Metric = "repeated requests"
 )
 
 // A Result holds one metric of one system in one case, with one value per round.

@@ -87,7 +87,7 @@ func TestTablesContainAllResults(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"Writes", "redis-wait", "3,000 – 3,000", "a 1, b 2", "300 B", "60 B", "Skipped cases",
-		"The data does not fit", "99 % hits, one read"} {
+		"The data does not fit", "Popular rows change"} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("the text lacks %q:\n%s", want, &text)
 		}
@@ -158,19 +158,44 @@ func TestServiceShowsRangesAndEveryStaleRead(t *testing.T) {
 }
 
 func TestServiceSummary(t *testing.T) {
-	const name = DatabasePrefix + "90x1"
+	const name = DatabasePrefix + "99x1-hot"
 	r := &Report{Versions: map[string]string{"github.com/inelpandzic/imdgo": "abc123"}}
 	for _, busy := range []float64{20, 41, 30} {
 		r.Add(name, imdgoName, Mean, 620e3)
 		r.Add(name, imdgoName, P99, 12.5e6)
 		r.Add(name, imdgoName, CPUPerOp, 417e3)
 		r.Add(name, imdgoName, UpdateTime, 3e6)
+		r.Add(name, imdgoName, Reads, 1000)
+		r.Add(name, imdgoName, StaleReads, 1)
 		r.Add(name, "redis", BusyPercent, busy)
 		r.Add("idle", "imdgo-secret", CorePercent, 2.7)
 	}
 	got := ServiceSummary(r)
-	for _, want := range []string{"| 90 % hits, one read, 1 ms query | 0.62 / 12.5 / 0.42 | (not measured) |",
-		"mean | 3.00 | (not measured) |", "of 3 rounds", "commit abc123", "at most 41 % busy", "0.90 % of a core"} {
+	for _, want := range []string{"| stale reads of 3,000 | 3 | (not measured) |", "| mean read, ms | 0.62 |",
+		"| p99 read, ms | 12.5 |", "| mean update, ms | 3.00 |", "| CPU time per request, ms | 0.42 |", "of 3 rounds",
+		"commit abc123", "at most 41 % busy", "0.90 % of a core"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the summary lacks %q:\n%s", want, got)
+		}
+	}
+}
+
+func TestFaultSummaryShowsTheWorstRound(t *testing.T) {
+	r := new(Report)
+	add := func(fault, cache string, longest time.Duration, stillStale, extra float64) {
+		r.Add(FaultCase+"/"+fault, cache, LongestStale, float64(longest))
+		r.Add(FaultCase+"/"+fault, cache, StillStale, stillStale)
+		r.Add(FaultCase+"/"+fault, cache, ExtraQueries, extra)
+	}
+	for round, longest := range []time.Duration{40 * time.Second, 58 * time.Second, 50 * time.Second} {
+		add("join", imdgoName, 0, 0, 0)
+		add("join", pubSubName, time.Duration(round)*time.Millisecond, 1, 0)
+		add("writer", imdgoName, longest, 0, float64(100*round))
+		add("writer", pubSubName, 70*time.Second, 1, -123)
+	}
+	got := FaultSummary(r)
+	for _, want := range []string{"| never stale; 0 extra queries | stale for 2 ms; 0 extra queries |",
+		"| stale for 58 s; 100 extra queries | **still stale** after 70 s; -123 extra queries |", "of 3 rounds"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the summary lacks %q:\n%s", want, got)
 		}
@@ -216,7 +241,7 @@ func TestSVGIsWellFormed(t *testing.T) {
 				rects++
 			}
 		}
-		if want := map[string]int{"sample": 1 + 2*(4+2+4), "nothing": 1}[name]; rects != want {
+		if want := map[string]int{"sample": 1 + (5 + 2 + 5) + (5 + 5), "nothing": 1}[name]; rects != want {
 			t.Errorf("%s: %d rectangles, want %d", name, rects, want)
 		}
 	}
@@ -227,7 +252,7 @@ func TestBarsAreProportionalWithinTheirGroup(t *testing.T) {
 	if err := SVG(&out, sample()); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`width="30"`, `width="60"`, `width="90"`} { // a quarter of the longest, and so on
+	for _, want := range []string{`width="21"`, `width="42"`, `width="62"`} { // a fifth of the longest, and so on
 		if strings.Count(out.String(), want) != 4 {
 			t.Errorf("want a bar with %s in two panels of two workloads:\n%s", want, &out)
 		}

@@ -12,16 +12,17 @@ const notMeasured = "(not measured)"
 // Summary returns the table of single operations for the project's README.
 func Summary(r *Report) string {
 	s := &summary{report: r}
-	return s.format(s.operationsTable()) + "\n"
+	return s.format(s.operationsTable(), "Medians") + "\n"
 }
 
 // ServiceSummary returns the table of the service with a database for the project's README.
 func ServiceSummary(r *Report) string {
 	s := &summary{report: r}
-	text := s.format(s.serviceTable())
+	text := s.format(s.serviceTable(), "All stale reads, and otherwise medians,")
 	idle := cmp.Or(r.formatIdle("imdgo-secret"), notMeasured)
-	return fmt.Sprintf("%s The machine was at most %s busy. An idle imdgo instance takes %s of a core.\n", text,
-		r.formatBusiest(), idle)
+	partitioned := cmp.Or(r.formatIdle("imdgo-partitioned"), notMeasured)
+	return fmt.Sprintf("%s The machine was at most %s busy. An idle imdgo instance takes %s of a core, or %s with a "+
+		"partitioned map.\n", text, r.formatBusiest(), idle, partitioned)
 }
 
 // summary builds a table for the project's README.
@@ -30,47 +31,66 @@ type summary struct {
 	rounds []int // the number of rounds behind each median in the table
 }
 
-// format returns t, followed by a sentence on its origin.
-func (s *summary) format(t table) string {
+// format returns t, followed by a sentence on its origin. statistic says what its numbers are.
+func (s *summary) format(t table, statistic string) string {
 	var b strings.Builder
 	t.markdown(&b)
 	r := s.report
-	fmt.Fprintf(&b, "\nMedians of %s rounds on one machine (%s, %d cores) at commit %s.", s.formatRounds(),
+	fmt.Fprintf(&b, "\n%s of %s rounds on one machine (%s, %d cores) at commit %s.", statistic, s.formatRounds(),
 		r.Machine.CPU, r.Machine.Cores, r.Versions["github.com/inelpandzic/imdgo"])
 	return b.String()
 }
 
 func (s *summary) serviceTable() table {
-	t := table{header: []string{"ms per request: mean / p99 / CPU time"}}
+	t := table{header: []string{""}}
 	for _, cache := range databaseCaches {
 		t.header = append(t.header, cache.label)
 	}
-	addRow := func(label, name string, metrics ...Metric) {
+	addRow := func(label string, cell func(cache string) string) {
 		row := []string{label}
 		for _, cache := range databaseCaches {
-			row = append(row, s.milliseconds(name, cache.name, metrics))
+			row = append(row, cell(cache.name))
 		}
 		t.rows = append(t.rows, row)
 	}
-	for _, w := range databaseWorkloads {
-		addRow(w.label, w.name, Mean, P99, CPUPerOp)
+	for _, w := range readmeWorkloads {
+		addRow("**"+w.label+"**", func(string) string { return "" })
+		if reads := s.report.find(w.name, imdgoName, Reads); w.hasHotUpdates && reads != nil {
+			addRow("stale reads of "+formatInt(reads.total()), func(cache string) string {
+				return s.total(w.name, cache, StaleReads)
+			})
+		}
+		addRow("queries per 1,000 reads", func(cache string) string { return s.median(w.name, cache, QueriesPerRead) })
+		for _, row := range []struct {
+			label  string
+			metric Metric
+		}{
+			{"mean read, ms", Mean}, {"p99 read, ms", P99}, {"mean update, ms", UpdateTime},
+			{"CPU time per request, ms", CPUPerOp},
+		} {
+			addRow(row.label, func(cache string) string { return s.milliseconds(w.name, cache, row.metric) })
+		}
 	}
-	addRow("An update at 90 % hits and one read: mean", DatabasePrefix+"90x1", UpdateTime)
 	return t
 }
 
-// milliseconds returns the medians of some times, and records their numbers of rounds.
-func (s *summary) milliseconds(name, system string, metrics []Metric) string {
-	var texts []string
-	for _, m := range metrics {
-		f := s.report.find(name, system, m)
-		if f == nil {
-			return notMeasured
-		}
-		s.rounds = append(s.rounds, len(f.Values))
-		texts = append(texts, threeDigits(f.Median/1e6))
+// total returns the sum of all rounds.
+func (s *summary) total(name, system string, m Metric) string {
+	f := s.report.find(name, system, m)
+	if f == nil {
+		return notMeasured
 	}
-	return strings.Join(texts, " / ")
+	return formatInt(f.total())
+}
+
+// milliseconds returns the median of a time, and records its number of rounds.
+func (s *summary) milliseconds(name, system string, m Metric) string {
+	f := s.report.find(name, system, m)
+	if f == nil {
+		return notMeasured
+	}
+	s.rounds = append(s.rounds, len(f.Values))
+	return threeDigits(f.Median / 1e6)
 }
 
 // formatBusiest returns the machine's highest busy share in any round.

@@ -11,15 +11,15 @@ import (
 // Chart dimensions, in SVG user units.
 const (
 	margin      = 24
-	cachesLeft  = margin + 116 // the labels of the caches follow those of the workloads
-	panelsLeft  = cachesLeft + 62
-	panelWidth  = 204
-	valueWidth  = 84 // the room for a number after the longest bar
+	cachesLeft  = margin + 146 // the labels of the caches follow those of the workloads
+	panelsLeft  = cachesLeft + 130
+	panelWidth  = 176
+	valueWidth  = 72 // the room for a number after the longest bar
 	width       = panelsLeft + 3*panelWidth + margin
 	groupsTop   = 116
-	barHeight   = 12
-	barStep     = 16 // vertical distance from one bar to the next
-	groupHeight = 4*barStep + 16
+	barHeight   = 14
+	barStep     = 20 // vertical distance from one bar to the next
+	groupHeight = 5*barStep + 16
 )
 
 const (
@@ -37,11 +37,10 @@ const style = `
 
 // A panel is one column of the chart.
 type panel struct {
-	title, unit string
-	value       func(name, cache string) (float64, bool)
-	format      func(float64) string
-	// hasOneScale is set if all workloads share a scale. A bar that is alone in its group would always fill the panel.
-	hasOneScale bool
+	title, unit     string
+	value           func(name, cache string) (float64, bool)
+	format          func(float64) string
+	needsHotUpdates bool // see databaseWorkload.hasHotUpdates
 }
 
 func (r *Report) panels() []panel {
@@ -64,7 +63,7 @@ func (r *Report) panels() []panel {
 
 // SVG draws a bar chart of the service with a database: a row per workload, and a panel per metric.
 func SVG(w io.Writer, r *Report) error {
-	height := groupsTop + len(databaseWorkloads)*groupHeight + 8
+	height := groupsTop + len(readmeWorkloads)*groupHeight + 8
 	out := bufio.NewWriter(w)
 	fmt.Fprintf(out, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" width="%[1]d" height="%[2]d" `+
 		`role="img">`+"\n<title>%s</title>\n<style>%s</style>\n", width, height, chartTitle, style)
@@ -76,13 +75,13 @@ func SVG(w io.Writer, r *Report) error {
 		label(out, panelsLeft+i*panelWidth, groupsTop-26, "h2 text", p.title)
 		label(out, panelsLeft+i*panelWidth, groupsTop-9, "soft", p.unit)
 	}
-	for row, workload := range databaseWorkloads {
+	for row, workload := range readmeWorkloads {
 		y := groupsTop + row*groupHeight
 		fmt.Fprintf(out, `<path class="rule" d="M%d %d.5h%d"/>`+"\n", margin, y, width-2*margin)
 		top := y + 10
 		drawLabels(out, workload, top)
 		for i, p := range panels {
-			p.drawBars(out, workload.name, panelsLeft+i*panelWidth, top)
+			p.drawBars(out, workload, panelsLeft+i*panelWidth, top)
 		}
 	}
 	fmt.Fprintln(out, "</svg>")
@@ -90,7 +89,7 @@ func SVG(w io.Writer, r *Report) error {
 }
 
 // baseline returns the y coordinate of the text beside the bar with the given index.
-func baseline(top, index int) int { return top + index*barStep + barHeight - 1 }
+func baseline(top, index int) int { return top + index*barStep + barHeight - 2 }
 
 // classesOf returns the CSS classes of a cache's bar and text.
 func classesOf(cache string) (bar, text string) {
@@ -109,31 +108,30 @@ func drawLabels(w io.Writer, workload databaseWorkload, top int) {
 	}
 	for i, cache := range databaseCaches {
 		_, textClass := classesOf(cache.name)
-		name, _, _ := strings.Cut(cache.label, " ")
-		label(w, cachesLeft, baseline(top, i), textClass, name)
+		label(w, cachesLeft, baseline(top, i), textClass, cache.label)
 	}
 }
 
 // scale returns the value whose bar would fill the panel in the named case.
 func (p panel) scale(name string) (longest float64) {
-	for _, workload := range databaseWorkloads {
-		if workload.name != name && !p.hasOneScale {
-			continue
-		}
-		for _, cache := range databaseCaches {
-			v, _ := p.value(workload.name, cache.name)
-			longest = max(longest, v)
-		}
+	for _, cache := range databaseCaches {
+		v, _ := p.value(name, cache.name)
+		longest = max(longest, v)
 	}
 	return longest
 }
 
-// drawBars draws a bar for each cache that was measured in the named case.
-func (p panel) drawBars(w io.Writer, name string, x, top int) {
-	longest := p.scale(name)
+// drawBars draws a bar for each cache that was measured in a workload.
+func (p panel) drawBars(w io.Writer, workload databaseWorkload, x, top int) {
+	if p.needsHotUpdates && !workload.hasHotUpdates {
+		label(w, x, baseline(top, 0), "soft", "Too few reads follow")
+		label(w, x, baseline(top, 1), "soft", "an update to tell.")
+		return
+	}
+	longest := p.scale(workload.name)
 	for i, cache := range databaseCaches {
 		barClass, textClass := classesOf(cache.name)
-		v, ok := p.value(name, cache.name)
+		v, ok := p.value(workload.name, cache.name)
 		if !ok {
 			label(w, x, baseline(top, i), "soft", notMeasured)
 			continue

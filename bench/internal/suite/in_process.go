@@ -66,7 +66,11 @@ type cacheProcess struct {
 }
 
 func (r *Run) hotReads(ctx context.Context, _ int) error {
-	return r.localReads(ctx, caseLocal, r.options.Caches, "Open", func(kind string) any { return kind })
+	caches := slices.DeleteFunc(slices.Clone(r.options.Caches), func(kind string) bool {
+		_, isLocal := local.Find(baseName(kind))
+		return !isLocal
+	})
+	return r.localReads(ctx, caseLocal, caches, "Open", func(kind string) any { return kind })
 }
 
 // productCaches returns the selected caches that run the product workloads.

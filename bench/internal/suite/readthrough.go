@@ -30,20 +30,23 @@ func (r *Run) readThroughStages() (stages []stage) {
 	return stages
 }
 
-// selectedAmong returns the labels of the selected caches and systems that are among the given ones.
-func (r *Run) selectedAmong(supported []string) []string {
+// serviceCaches returns the labels of the selected caches and systems that the service supports.
+func (r *Run) serviceCaches() []string {
 	labels := slices.Clone(r.options.Caches)
 	for _, s := range r.options.Systems {
 		labels = append(labels, s.Name)
 	}
-	labels = slices.DeleteFunc(labels, func(label string) bool { return !slices.Contains(supported, baseName(label)) })
+	labels = slices.DeleteFunc(labels, func(label string) bool {
+		_, isSupported := readthrough.Find(baseName(label))
+		return !isSupported
+	})
 	slices.Sort(labels)
 	return slices.Compact(labels)
 }
 
 // readThrough runs one round of w with every cache. If one fails, that is noted, and the round continues.
 func (r *Run) readThrough(ctx context.Context, name string, w readthrough.Workload, round int) error {
-	for _, label := range rotated(r.selectedAmong(readthrough.Caches), round) {
+	for _, label := range rotated(r.serviceCaches(), round) {
 		m := readthrough.Measurement{Workload: w, Cache: baseName(label), Seed: uint64(round),
 			Duration: r.options.Duration}
 		result, err := measureReadThrough(ctx, r.command(readThroughRole, label), m)

@@ -21,7 +21,7 @@ import (
 // Options configures a run.
 type Options struct {
 	Systems    []system.System
-	Caches     []string // names of in-process caches
+	Caches     []string // names of in-process caches, including those that only the service with a database has
 	Cases      []string // case name prefixes; empty means all
 	Callers    []int    // numbers of concurrent callers; each is a separate case
 	Rounds     int
@@ -31,6 +31,7 @@ type Options struct {
 	Products   int           // entries in the zipf and uniform cases
 	Idle       time.Duration // how long an idle cluster is measured
 	Serve      time.Duration // how long a single instance of the HTTP service receives requests
+	FaultTime  time.Duration // how long the service with a database is observed after a fault
 	Rate       int           // HTTP requests per second
 	Profiles   string        // directory for profiles
 	CPUProfile bool

@@ -25,7 +25,8 @@ func CheckCases(o Options) error {
 
 // stages returns the selected stages, in order.
 func (r *Run) stages() []stage {
-	stages := slices.Concat(r.readThroughStages(), r.queryStages(), r.incidentStages(), r.localStages(), r.loadStages())
+	stages := slices.Concat(r.readThroughStages(), r.faultStages(), r.queryStages(), r.incidentStages(),
+		r.localStages(), r.loadStages())
 	add := func(title string, maxRounds int, w workload) {
 		if !r.selected(w.name) {
 			return

@@ -1,0 +1,96 @@
+package report
+
+import "fmt"
+
+// FaultCase is the case in which the processes of the service with a database fail.
+const FaultCase = "fault"
+
+var faults = []struct{ name, label string }{
+	{FaultCase + "/none", "Nothing fails"},
+	{FaultCase + "/writer", "A writer dies between its commit and its invalidation"},
+	{FaultCase + "/coordinator", "The leader or Redis crashes, and is back after 5 s"},
+	{FaultCase + "/join", "A fourth instance joins"},
+}
+
+func (r *Report) faultTable() table {
+	t := table{
+		title: "A service with a database, during faults",
+		caption: "Stale reads are those of all rounds. The other cells are medians, and their ranges. Extra queries " +
+			"are those beyond the same cache's in the same round without a fault.",
+		header: []string{"fault", "", "stale reads", "an old value was served for", "rounds with one until the end",
+			"queries", "extra"},
+	}
+	t.rows = r.faultRows(func(name, cache string) []string {
+		persisting := ""
+		if found := r.find(name, cache, StillStale); found != nil {
+			persisting = fmt.Sprintf("%.0f of %d", found.total(), len(found.Values))
+		}
+		return []string{r.formatStaleReads(name, cache), r.formatRange(name, cache, LongestStale), persisting,
+			r.formatRange(name, cache, TotalQueries), r.formatRange(name, cache, ExtraQueries)}
+	})
+	return t
+}
+
+// faultLatencyTable shows whether a cache has avoided stale reads by stalling or failing.
+func (r *Report) faultLatencyTable() table {
+	return table{
+		title:   "A service with a database, during faults: slow and repeated requests",
+		caption: "Medians of the rounds, and their ranges.",
+		header: []string{"fault", "", "the longest read", "the longest update", "repeated requests",
+			"the machine was busy"},
+		rows: r.faultRows(func(name, cache string) []string {
+			return []string{r.formatRange(name, cache, Max), r.formatRange(name, cache, LongestUpdate),
+				r.formatRange(name, cache, Retries), r.formatRange(name, cache, BusyPercent)}
+		}),
+	}
+}
+
+// faultRows returns a row for each fault and cache that was measured.
+func (r *Report) faultRows(cells func(name, cache string) []string) (rows [][]string) {
+	for _, f := range faults {
+		for _, cache := range r.systems(f.name) {
+			rows = append(rows, append([]string{f.label, cache}, cells(f.name, cache)...))
+		}
+	}
+	return rows
+}
+
+// FaultSummary returns the comparison with pub/sub for the project's README.
+func FaultSummary(r *Report) string {
+	s := &summary{report: r}
+	t := table{header: []string{"", imdgoName, "otter with Redis pub/sub"}}
+	for _, f := range faults[1:] {
+		row := []string{f.label, s.describeFault(f.name, imdgoName), s.describeFault(f.name, pubSubName)}
+		t.rows = append(t.rows, row)
+	}
+	t.rows = append(t.rows,
+		[]string{"Needs a server", "no", "yes"},
+		[]string{"Can hold sessions", "yes", "only in Redis"})
+	return s.format(t, "The longest staleness and the median queries") + "\n"
+}
+
+// describeFault returns for how long a cache served old values, and what the fault cost.
+func (s *summary) describeFault(name, cache string) string {
+	longest := s.report.find(name, cache, LongestStale)
+	persisting := s.report.find(name, cache, StillStale)
+	if longest == nil || persisting == nil {
+		return notMeasured
+	}
+	const minPersistence = 10e9 // a read that is stale for a moment can also happen at the end
+	staleness := "stale for " + formatAbout(longest.Max)
+	switch {
+	case longest.Max == 0:
+		staleness = "never stale"
+	case longest.Max > minPersistence && persisting.Max > 0:
+		staleness = "**still stale** after " + formatAbout(longest.Max)
+	}
+	return staleness + "; " + s.median(name, cache, ExtraQueries) + " extra queries"
+}
+
+// formatAbout formats nanoseconds as whole seconds, or below one, as milliseconds.
+func formatAbout(ns float64) string {
+	if ns >= 1e9 {
+		return fmt.Sprintf("%.0f s", ns/1e9)
+	}
+	return fmt.Sprintf("%.0f ms", max(1, ns/1e6))
+}
