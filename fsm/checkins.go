@@ -8,6 +8,15 @@ import (
 	"github.com/inelpandzic/imdgo/internal/store"
 )
 
+// Suppose that node A has crashed with an invalidation of tea unsent, and that its last check-in is from 12:00:00.
+// While that check-in stays, B and C reload the keys in use every minute; see coverage.go. But if it were simply
+// deleted when A restarts at 12:00:10, the remaining check-ins would vouch for every entry, and the old price would
+// stay until its TTL.
+//
+// So the check-in of a process that has vanished becomes a gap, here from 12:00:00 to 12:00:10. The entries from before
+// its end are reloaded once, and later ones are trusted. A process that closes its cache sends a final check-in
+// instead, which leaves no gap.
+
 const (
 	// maxCheckIns is the maximum number of processes that are checked in.
 	maxCheckIns = maxRegistrants
@@ -26,10 +35,13 @@ func (l ledger) checkIn(claim command.Claim) command.Result {
 	c := l.edit()
 	now := l.state.clock
 	switch {
-	case c.cluster == 0:
-	case c.cluster != claim.Cluster: // the state was recovered, perhaps from a replica that lagged
+	case c.cluster == 0: // the first check-in ever
+	case c.cluster != claim.Cluster:
+		// The state was recovered, perhaps from a replica that had missed the latest invalidations.
 		l.addGap(c, c.Through, claim.Process, command.ClusterChanged)
 	case len(c.CheckIns) == 0 && now-c.Through > int64(StalenessBound):
+		// The state comes from disk after a long stop. A process may have run meanwhile without finding a cluster, and
+		// so without checking in.
 		l.addGap(c, c.Through, claim.Process, command.ClusterStopped)
 	}
 	c.cluster = claim.Cluster

@@ -9,6 +9,15 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
 
+// Suppose that node A checks in at 12:00:00, commits a new price of tea at 12:00:03, and crashes before it can
+// invalidate the old one. Without this file, B and C would serve the old price until its TTL.
+//
+// Nobody knows which key has changed, only that A's check-ins have stopped, so Coverage.Through stays at 12:00:00. Each
+// entry from 11:50 then falls into doubt at some time between 12:00:20 and 12:00:59, and the next GetOrLoad reloads it.
+//
+// If A restarts at 12:00:10, its old check-in becomes a gap of those ten seconds. Through advances again, but the
+// entries from before the gap's end are still reloaded.
+
 // StalenessBound is the longest time for which GetOrLoad returns a value whose invalidation was lost, unless its map
 // sets a longer bound.
 const StalenessBound = time.Minute

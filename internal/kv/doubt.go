@@ -7,11 +7,15 @@ import (
 	"github.com/inelpandzic/imdgo/internal/store"
 )
 
-// This file tells the loader which values may have missed an invalidation; see docs/design/staleness.md. All times are
-// cluster times.
+// Suppose that node A crashes before it can invalidate tea. The replicated coverage then tells when an invalidation may
+// have been lost; fsm/coverage.go tells that story with times. This file applies it to the entry that a GetOrLoad on B
+// has just found, and tells the loader whether to reload. Without it, B would return the old price until its TTL.
+//
+// All times are cluster times. docs/design/staleness.md has the design.
 
-// partitionGapMargin extends each gap for the entries of partitions. Their state machines know of no gap, so it is the
-// loading node that discards a load that spans one, and that node learns of the gap slightly late.
+// partitionGapMargin extends each gap for the entries of partitions. A load that spans a gap may have read an old row,
+// and must not be stored. A partition knows of no gaps, so only the loading node can discard it, and that node hears of
+// the gap slightly late. An entry from just after the gap is therefore suspect too.
 const partitionGapMargin = int64(time.Second)
 
 // BirthTime returns the time at which an entry was stored.
@@ -22,7 +26,9 @@ func (s *Store) BirthTime(b store.Birth) int64 { return b.PastTime(s.node.Coarse
 func (r *reader) mayNeedReload(e *store.Entry, v *store.Value) bool {
 	c := r.node.Coverage()
 	overdueAt := c.Through + int64(fsm.GracePeriod(fsm.StalenessBound))
-	stored := v.Birth().PastTime(overdueAt) // this can be wrong only after overdueAt
+	// A Birth wraps around, so decoding it takes a time near the present. overdueAt serves without reading the clock.
+	// If it is long past, stored may be wrong, but the last line then returns true anyway.
+	stored := v.Birth().PastTime(overdueAt)
 	if stored <= c.GapEnd || e.Validation() == store.Superseded {
 		return true
 	}
@@ -58,8 +64,9 @@ func (s *Shard) gapMargin() int64 {
 	return partitionGapMargin
 }
 
-// DataID returns a number that changes when no running load may store its value, or 0 if it is unknown. That is when
-// the shard's group loses all its entries, or for a partition, when a gap ends.
+// DataID identifies the shard's data for a running load, which may store its value only if the ID is still the same. It
+// changes when the shard's group loses all its entries, and with them its record of invalidations. For a partition, it
+// also changes when a gap ends. It is 0 if it is unknown.
 func (s *Shard) DataID() uint64 {
 	if s.Store.checkIns == nil { // the entries last as long as this process, which is their only writer
 		return 1

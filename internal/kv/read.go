@@ -16,6 +16,14 @@ import (
 	"github.com/inelpandzic/imdgo/internal/store"
 )
 
+// Suppose that the price of tea changes from 3 to 4, and node A invalidates it. Three replicas can still hold the 3:
+// that of A itself, until the removal is applied; that of B, which is starting, so that A has not waited for it; and
+// that of C, which is cut off. If every read trusted its replica, users would see 3 after Invalidate has returned.
+//
+// So a read misses a key whose invalidation is pending on its node, and misses all keys on a node that is not serving
+// yet. C cannot know of the change, but if the map has a MaxStaleness, C stops using a replica that is older than that.
+// A read with a stronger consistency asks the leader instead of missing.
+
 // Hit is the result of a lookup: an entry, which may be missing, and the shard that was read.
 type Hit struct {
 	Shard *Shard
@@ -58,13 +66,18 @@ func (m *Map) read(ctx context.Context, key Key, opts ReadOptions) (h Hit, err e
 		return h, staleIfBounded(g, err)
 	}
 	isEventual := g == node.Guarantee{}
+	// A starting node may hold entries whose invalidation has returned. An eventual read misses, and any other catches
+	// up below.
 	if m.IsReplicated() && isEventual && !m.Store.node.IsServing() {
 		return h, m.Store.Err()
 	}
-	if m.IsReplicated() { // a value has no version before it is stored
+	// GetOrLoad returns a value before the cluster has stored it. A GetEntry that follows must return that value with
+	// its version, which only the store assigns.
+	if m.IsReplicated() {
 		m.awaitStore(ctx, key)
 	}
 	h.Entry, err = h.Shard.lookup(ctx, key.Encoded, g)
+	// A Get that follows must not miss what this read has found.
 	if m.IsReplicated() && !isEventual && err == nil {
 		m.Store.ensureServing(ctx)
 	}
@@ -230,7 +243,9 @@ type Walk struct {
 // walk calls body after each entry that decode accepts. If body returns false, walk stops and returns nil.
 // A panic in imdgo stops the node and is returned as an error; a panic in body propagates.
 func (m *Map) walk(w Walk, decode func(group.Entry) bool, body func() bool) (err error) {
-	inBody := false // also stays true if body returns false
+	// inBody tells whose panic it is: that of the caller's loop must not be recovered. It stays true if body ends the
+	// walk, so that an early stop reports no error.
+	inBody := false
 	defer func() {
 		if inBody {
 			err = nil

@@ -10,7 +10,15 @@ import (
 	entries "github.com/inelpandzic/imdgo/internal/store"
 )
 
-// This file decides whether GetOrLoad may return an entry, or must reload it; see docs/design/staleness.md.
+// Suppose that node A commits the price 4, and crashes before it can invalidate the cached 3. The gap that records this
+// ends at 12:00:10, and the price falls into doubt at 12:00:45; see fsm/coverage.go. From then on, B's GetOrLoad
+// reloads it. Until then, a caller may still get 3.
+//
+// Now suppose that at 12:00:15, the load function of a page asks for that price. The page would be stored after the
+// gap, so it would look current, and show 3 until its TTL. A nested call therefore reloads an entry from before a gap
+// immediately.
+//
+// This file decides both; see docs/design/staleness.md.
 
 // A doubt is a reason not to return an entry.
 type doubt uint8
@@ -29,7 +37,9 @@ func (l *loader) isUsable(ctx context.Context, h *kv.Hit) bool {
 	if !l.isReadable(h) {
 		return false
 	}
-	if l.doubtOf(h, true) == trusted { // looking into the context is slow, and rarely matters
+	// A nested call may use fewer entries, but finding out whether a call is nested searches its context. So apply the
+	// stricter test first: nearly every hit passes it.
+	if l.doubtOf(h, true) == trusted {
 		return true
 	}
 	return l.doubtOf(h, false) == trusted && l.group.scopeOf(ctx) == nil
@@ -43,8 +53,6 @@ func (l *loader) doubtOf(h *kv.Hit, isNested bool) doubt {
 	validation := h.Shard.Validation(h.Entry)
 	stored := l.storedAt(h)
 	age, isRevalidated := l.revalidationAge(h.Key, validation)
-	// A load function must not build on a value that precedes a gap, because its result would follow the gap, and never
-	// be reloaded.
 	precedesGap := isNested && h.Shard.PrecedesGap(stored)
 	if precedesGap && isRevalidated {
 		precedesGap = l.loadPrecedesGap(h.Shard, age)
@@ -60,15 +68,21 @@ func (l *loader) doubtOf(h *kv.Hit, isNested bool) doubt {
 	return trusted
 }
 
-// loadPrecedesGap is [kv.Shard.PrecedesGap] for a load that started age ago. A node that has neither a leader nor the
-// cluster time knows only the gaps from before it started.
+// loadPrecedesGap is [kv.Shard.PrecedesGap] for a load that started age ago.
+//
+// A node that restarts from its data directory during an outage does not know the cluster time, so it cannot date the
+// load. But all gaps that it knows are from before it started, so the load precedes none.
 func (l *loader) loadPrecedesGap(s *kv.Shard, age time.Duration) bool {
 	now, isKnown := l.group.node.Time()
 	return (isKnown || s.Period().Outage == 0) && s.PrecedesGap(now-int64(age))
 }
 
-// mayBeSuperseded reports whether an entry is due for a refresh, and older than a value that this node kept during an
-// outage. The entry's validation cannot tell: it needs a replica, and is lost with the snapshot that may follow.
+// mayBeSuperseded reports whether an entry that is due for a refresh may be older than a value that this node has
+// returned.
+//
+// Suppose that the entry holds 3, and a refresh during an outage loads 4. The node keeps the 4, and marks the entry as
+// superseded. After the outage, it drops the 4, and a snapshot can bring back the 3 without its mark. Callers would
+// then see 3 after 4. A partition on other nodes has the same problem, because there is no entry to mark.
 func (l *loader) mayBeSuperseded(h *kv.Hit, stored int64) bool {
 	kept := time.Duration(l.keptInOutage.Load())
 	if kept == 0 || !l.Refresh.IsDue(h.Entry) {

@@ -10,7 +10,16 @@ import (
 	entries "github.com/inelpandzic/imdgo/internal/store"
 )
 
-// This file makes a loaded value usable on its node, and decides for how long.
+// Suppose that the cluster has no leader for five minutes. After one, every entry is in doubt, so node B reloads tea.
+// But replacing the entry takes a write. If B could not keep the result for itself, each read of tea would query the
+// database, which is far worse than a local cache. If it kept the result forever, it would never notice a change that A
+// has made.
+//
+// So B trusts what it has loaded for under a minute. A full cache has hardly any memory for such local values, but most
+// reloads return what the entry holds already, and B then only marks that as revalidated. If the price has changed, B
+// keeps a local value, and marks the entry as superseded.
+//
+// In a healthy cluster, the same local values bridge the time between a load and its store.
 
 const (
 	// A value that the cluster has not taken is trusted for a random time between these limits, so that keys drift
@@ -32,8 +41,10 @@ func (l *loader) trustFor(key string, second int64) time.Duration {
 	return min(d, l.maxStaleness())
 }
 
-// isTrusted reports whether an unchanged local value is recent enough. h holds its key's entry. If that belongs to
-// another release, the value falls into doubt only when an entry of its age would.
+// isTrusted reports whether an unchanged local value is recent enough. h holds its key's entry.
+//
+// During a rolling deployment, that entry can belong to the other release, and must stay. This release's value then
+// remains local although the cluster is healthy, so it is trusted for as long as an entry of its age would be.
 func (l *loader) isTrusted(v *local.Value, h *kv.Hit) bool {
 	age := l.group.node.Since(v.Start)
 	switch {
@@ -59,7 +70,8 @@ func (f *fetch) keep(fl *flight) bool {
 		return false
 	}
 	old, oldValue := f.replacedEntry(fl)
-	// The time of a revalidation is rounded down to a second, which would take too much of a short MaxStaleness.
+	// A revalidation records its time in whole seconds, which could cost half of a MaxStaleness of 2 s. With so short a
+	// trust, keep a local value, whose age is exact.
 	isEqual := oldValue != nil && v.Trust >= minTrust/2 && f.Schema.Plan.Equal(oldValue.Bytes, v.Bytes)
 	isLasting := age < v.TTL/2
 
@@ -102,8 +114,11 @@ func (f *fetch) newLocalValue(fl *flight, trust time.Duration) *local.Value {
 	return v
 }
 
-// replacedEntry returns this node's entry under the key of fl, and its value, if that is readable and older than the
-// load. In an outage it is, even if the lookup could not use it.
+// replacedEntry returns this node's entry under the key of fl, and that entry's value. The value is nil if the entry is
+// missing or unreadable, or was written during the load, and so may be newer than its result.
+//
+// A version other than that of fl normally reveals such a write. Nothing is written during an outage, so there it only
+// means that the lookup could not use the entry.
 func (f *fetch) replacedEntry(fl *flight) (h kv.Hit, value *result) {
 	h.Entry, _ = fl.Shard.Peek(fl.Key)
 	if h.Version != fl.Version && fl.stamp.Period.Outage == 0 {

@@ -10,7 +10,16 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// This file decides which flight a caller waits for, and which result it receives.
+// Suppose that two requests on node A miss tea. The first starts a query, and the second arrives while that runs.
+// Waiting saves the database a query, but has two dangers.
+//
+// The query may have read the price 3 just before an update to 4, whose Invalidate returned before the second request
+// arrived. If that request took the query's result, it would see a stale price. So a caller receives only the result of
+// a load that started after it arrived. When an earlier load ends, the caller looks the key up again, and the lookup
+// checks the loaded value against the invalidations.
+//
+// The query may also hang on a dead connection, and then all requests for tea would time out with it. So after half of
+// its time, a caller runs a query of its own.
 
 const (
 	// immediateRetries is how many loads may start beside a running one before further ones back off. Each may only
@@ -52,20 +61,24 @@ func (g *Group) poll(r *request, waiters []*waiter) (answered, looking []*waiter
 	return answered, looking, r.aborted
 }
 
-// reliesOn reports whether fl spares w a flight of its own. Until half of its time has passed, a caller waits for any
-// flight that may yield a value. Afterwards it waits only for a load whose result it will receive, or whose retries
-// are backing off. The caller holds Group.mu.
+// reliesOn reports whether w should wait for fl, instead of starting a flight of its own. The caller holds Group.mu.
+//
+// Suppose that w has 10 s. For the first five, it waits for any flight that may yield a value. Then it is late, and
+// must assume that an older load hangs. From then on, it waits only for a load that started after it arrived, as its
+// own would, or for one that has been retried so often that further queries must back off.
 func (w *waiter) reliesOn(fl *flight) bool {
 	r := w.request
 	f := fl.fetch
 	if !w.hasUseFor(fl) {
 		return false
 	}
-	if fl.stamp == nil { // it asks for the lease, or waits for another node
-		startsInTime := f.mustLoad && f.timeout <= r.deadline.Sub(r.halfTime)/2 // its caller may be more patient
+	if fl.stamp == nil {
+		// The flight asks for the lease, or waits for another node. A late caller relies on it only if it will load in
+		// any case, and soon: the flight's own caller may have much more time.
+		startsInTime := f.mustLoad && f.timeout <= r.deadline.Sub(r.halfTime)/2
 		return !r.isLate || startsInTime
 	}
-	willAnswer := r.precedes(fl) && !f.isFinished // otherwise it has passed on its result before w joined
+	willAnswer := r.precedes(fl) && !f.isFinished // a finished fetch has already answered its waiters
 	mayRetry := r.isLate && !time.Now().Before(fl.nextRetry)
 	return willAnswer || (!mayRetry && !fl.isFutile.Load())
 }
@@ -198,8 +211,11 @@ func (r *request) acceptsErrorsOf(f *fetch) bool {
 	return f.owner == r || (!f.isRefresh() && !r.source.isMany() && !f.source.isMany())
 }
 
-// lacksValue reports whether fl has ended with an error or without a value, and a lookup can check that result like a
-// local value. It cannot in a map with tags, because only a value has any. The caller holds Group.mu.
+// lacksValue reports whether fl has ended with an error or without a value, and callers that arrived during its load
+// may share that result. The caller holds Group.mu.
+//
+// They must first check it against the invalidations, like a local value: the missing row may have been created
+// meanwhile. In a map with tags, they cannot, because only a value tells which tags to check.
 func (fl *flight) lacksValue() bool {
 	return !fl.result.hasValue() && fl.result.panic == nil && !fl.isForgotten && !fl.fetch.HasTags()
 }

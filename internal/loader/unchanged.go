@@ -9,9 +9,16 @@ import (
 	"github.com/inelpandzic/imdgo/internal/kv/local"
 )
 
-// This file decides whether the key and the tags of a loaded value are unchanged since its load started. The history of
-// the Raft group tells, as long as the node has seen all of it: within one [local.Period]. The end of a gap changes
-// every key. This node's own writes and invalidations take effect before they reach the history; see [Group.Forget].
+// Suppose that a query on node A reads that tea costs 3. Before it returns, a request on B commits 4 and calls
+// Invalidate, which finds no entry to remove. If A now cached the query's result, every node would serve 3 until its
+// TTL.
+//
+// So a load notes the Raft group's version when it starts, and the group's history records the version at which each
+// key and tag last changed. A loaded value is stored, or given to a later caller, only if that change came no later
+// than the start of its load. The end of a gap counts as a change of every key.
+//
+// The history can tell only if the node has seen all of it, so a value is valid for one [local.Period]. The node's own
+// writes and invalidations count even before they reach the history; see [Group.Forget].
 
 // A check asks whether a key and its tags are unchanged since the given versions.
 type check struct {
@@ -56,8 +63,10 @@ func validate(ctx context.Context, timeout time.Duration, s *kv.Shard, keys []st
 		checks[i] = check{keys[i], v.Tags, v.KeyVersion.Load(), v.TagsVersion.Load()}
 	}
 	isValid, keysAt, tagsAt := runChecks(ctx, timeout, s.History(), checks)
-	period := s.Period() // last, because it may end during the checks
-	// A node that is cut off from a partition that it does not hold learns of no changes, like a local cache.
+	// Read the period last. If a snapshot replaces the history during the checks, their results must not count.
+	period := s.Period()
+	// A node that is cut off from a partition that it does not hold has no history to ask, so every check fails. It
+	// then works as a local cache, and trusts a value until that is too old.
 	seesNoChanges := period.Outage != 0 && !period.HasReplica
 	for i, v := range values {
 		if isValid[i] && v.Period == period {

@@ -88,10 +88,13 @@ func (r Row) Next(want []ProcessID, reports []Report) (Row, bool) {
 	return next, len(next.Voters) > 0
 }
 
-// Inherit returns an epoch's voters in the cluster that replaced the row's cluster after a recovery.
-// successors maps the old IDs of the voters that retained their replicas to their new IDs. complete reports
-// whether these replicas are guaranteed to contain every acknowledged write. If they are not, the first of
-// these nodes becomes the only voter.
+// Inherit returns an epoch's voters in the cluster that replaced the row's cluster after a recovery. successors maps
+// the old IDs of the voters that retained their replicas to their new IDs. complete reports whether these replicas are
+// guaranteed to contain every acknowledged write.
+//
+// Suppose that the voters are A, B and C. Each write is on two of them, so if A and B remain, one of them has it, and
+// the voters stay as they are. If only A remains, it may lack a write. It then becomes the only voter, because the
+// others would never return to form a quorum.
 func (r Row) Inherit(successors map[ProcessID]ProcessID) (voters []ProcessID, complete bool) {
 	var remaining []ProcessID
 	for _, v := range r.Voters {

@@ -24,6 +24,13 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
+// Suppose that node A invalidates tea at 12:00:03, but the removal is stuck in A's queue, because its partition has no
+// leader. A's check-ins still get through. If they claimed the current time, B would conclude that it has missed
+// nothing, and serve the old price for as long as the removal is stuck.
+//
+// So a check-in claims only the time of the oldest pending invalidation. A's stay at 12:00:03, as if A had crashed, and
+// B reloads within a minute. They advance again once the removal is committed.
+
 const (
 	// interval is the cluster time between check-ins.
 	interval = 5 * time.Second
@@ -158,13 +165,16 @@ func (c *Client) checkIn(ctx context.Context) error {
 	if err != nil || c.running.Err() != nil {
 		return err
 	}
+	// One check-in per interval is enough, once the cluster has a record of this process.
 	recorded, ok := c.node.Coverage().CheckInOf(claim.Origin)
 	isFirst := !c.hasCheckedInAs(claim.Process)
 	isRecorded := !isFirst && ok && recorded.Process == claim.Process && c.cluster == claim.Cluster
 	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {
 		return nil
 	}
-	_, age := c.queue.Pending() // after reading the time, so that no earlier invalidation is overlooked
+	// Take the claim back to the oldest pending invalidation, after which it may add nothing. The queue is read after
+	// the time: otherwise an invalidation that was made between the two reads would count as committed.
+	_, age := c.queue.Pending()
 	claim.Through = max(claim.Through-int64(age), 0)
 	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {
 		return nil
@@ -189,8 +199,9 @@ func (c *Client) checkIn(ctx context.Context) error {
 	return nil
 }
 
-// reportPredecessors ends the gap of a predecessor that has crashed, which the leader would do only seconds later. Once
-// the restarted program is ready, its load functions thus build on no stale value.
+// reportPredecessors turns the check-in of a crashed process, whose place this one has taken, into a gap. The leader
+// would do that too, but seconds later. Until then, nothing would keep a load function on this node from building a
+// page on a price that the predecessor failed to invalidate.
 func (c *Client) reportPredecessors(ctx context.Context) error {
 	for _, in := range c.node.Coverage().CheckIns {
 		if !c.node.IsPredecessor(in.Process) {
@@ -249,7 +260,8 @@ func (c *Client) newClaim() (command.Claim, error) {
 	return claim, nil
 }
 
-// submitClaim first reports the losses that the claim would otherwise deny.
+// submitClaim submits a claim that no invalidation is missing. That is untrue if this process has dropped some, or has
+// made them in another cluster, so it first reports those losses as gaps.
 func (c *Client) submitClaim(ctx context.Context, claim command.Claim) error {
 	if err := c.reportLoss(ctx, command.ClusterChanged, c.node.ClusterChanges(), &c.clusterChanges); err != nil {
 		return err

@@ -11,6 +11,13 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
+// Suppose that node A invalidates tea, which is in partition 3, and then checks in. Node B sees the check-in, which is
+// in the metadata log. But B's replica of partition 3 is cut off, and still holds the old price. By the check-ins
+// alone, B would trust that entry until its TTL.
+//
+// So B counts a check-in for a partition only after catching up with that partition. If it cannot, the watermark stays
+// behind, and B reloads the partition's entries within a minute.
+
 // A Partition is a Raft group whose replicas can lag behind the check-ins, which are in the metadata group.
 type Partition interface {
 	// CatchUp makes all later reads on this node include the writes that the partition acknowledged before the call.
@@ -66,8 +73,8 @@ func (ws *Watermarks) activate() {
 
 // Renew renews the watermarks that are in use and due.
 func (ws *Watermarks) Renew(ctx context.Context) {
-	// The time is read first. An invalidation that a check-in covers was committed before that check-in, and so before
-	// the reads below.
+	// Read the check-ins before catching up. Each invalidation that they cover is committed by now, so CatchUp includes
+	// it. In the other order, a check-in could cover one that was committed after CatchUp.
 	next := &evidence{cluster: ws.Node.Cluster(), through: ws.Node.Coverage().Through}
 	due := ws.due(next)
 	if len(due) == 0 || ws.Node.Outage() != 0 {
@@ -106,7 +113,8 @@ func (w *Watermark) Through() int64 {
 	if last != nil && last.cluster == cluster {
 		return last.through
 	}
-	// The first read cannot wait for a renewal, and must not reload, or each rolling restart would.
+	// A node that has just started has no watermark. If that put its entries in doubt, each rolling restart would
+	// reload them from the database. So assume that the replica was current when it last heard from its leader.
 	silence := time.Since(w.partition.UpdateContact())
 	assumed := &evidence{cluster: cluster, through: w.node.Coverage().Through - int64(silence), isAssumed: true}
 	w.last.CompareAndSwap(last, assumed)

@@ -144,6 +144,8 @@ func (s *diskStorage) awaitApplyMemory(bytes int) {
 	defer func() { r.group.cfg.Metrics.SnapshotWait.Add(int64(time.Since(start))) }()
 	for time.Since(start) < maxSnapshotWait && r.life.ctx.Err() == nil {
 		u := r.fsm.usage()
+		// Stop waiting if the snapshot retains nothing, or if there is room. The change logs of watchers count as room,
+		// because they give way to entries.
 		if u.Retained == u.Changes || u.Budget-u.Accounted+u.Changes >= need {
 			return
 		}
