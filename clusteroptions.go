@@ -309,9 +309,8 @@ func WithPartitionCount(n int) Option {
 // when replicated maps are full too. It must be greater than 0 and at most 100. The default is 50; at 100,
 // replicated maps still keep 1 MiB.
 //
-// Each kind of map borrows the memory that the other leaves free, and evicts entries to return it.
-// Entries with [NoEviction] never borrow, and the largest write of each kind follows from its own
-// share. The option has no effect until the cluster first uses a partitioned map.
+// Each kind of map borrows the memory that the other leaves free, and evicts entries to return it. So entries with
+// [NoEviction] never borrow. The option has no effect until the cluster first uses a partitioned map.
 func WithPartitionedMemoryPercent(percent float64) Option {
 	return option(func(s *config.Config) error {
 		if !(percent > 0 && percent <= 100) { // also rejects NaN

@@ -24,10 +24,7 @@ var (
 	ErrNotFound = errs.ErrNotFound
 	// ErrClosed is returned when the cache is closing or closed, or its instance has stopped after a failure.
 	ErrClosed = errs.ErrClosed
-	// ErrNoLeader is returned when this instance did not find a leader in time. Writes, and reads that need a
-	// leader, return it immediately while the quorum is lost (see [Stats].QuorumLost), and once the instance has
-	// found no cluster for [WithTimeout], but at least 10 s. [Cache.WaitReady] does not return it if the other
-	// instances have a leader, or reject this one.
+	// ErrNoLeader is returned when this instance found no leader in time, or has already given up waiting for one.
 	ErrNoLeader = errs.ErrNoLeader
 	// ErrTimeout is returned when an operation timed out. If its context was canceled instead, the error matches
 	// [context.Canceled] and not ErrTimeout, though it may also match ErrNoLeader or ErrUnknownOutcome.

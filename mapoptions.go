@@ -193,9 +193,9 @@ func (waitForAll) applyMap(s *kv.MapOptions) error {
 //	sessions, err := imdgo.OpenMap[string, Session](cache, "sessions",
 //		imdgo.OnlyCopy(), imdgo.MaxBytes(16<<20), imdgo.TTL(24*time.Hour))
 //
-// Such a map never evicts, so add [MaxBytes], or it can take the memory of all others. Its entries survive a release
-// that adds a field, and in a [Map], a write counts on all connected instances once it returns. For that, OnlyCopy
-// implies [NoEviction], [WaitForAll], and SchemaVersion(1) unless you pass a [SchemaVersion]. A policy that evicts is
+// A user should stay logged in when memory is short, when a release adds a field, and when the next request reaches
+// another instance. So OnlyCopy implies [NoEviction], SchemaVersion(1) unless you pass a [SchemaVersion], and in a
+// [Map], [WaitForAll]. Add [MaxBytes], or the map can take the memory of all others. A policy that evicts is
 // [ErrInvalid], and so is every call of GetOrLoad or GetOrLoadMany.
 //
 // Read with [Map.GetEntry]. If this instance may have missed a logout, because it is starting or has been cut off,

@@ -124,9 +124,7 @@ func WithDefaultTTL(d time.Duration) Option {
 }
 
 // WithTimeout sets the timeout of calls that take no context, or whose context has no deadline. It
-// must be positive. The default is 10 s. While the quorum is lost, writes and reads that need
-// a leader do not wait for it, but return [ErrNoLeader] immediately. So they do once an instance has found no cluster
-// for d, but at least 10 s.
+// must be positive. The default is 10 s.
 //
 // It also limits how long a load of [Map.GetOrLoad] runs without a caller, and how long [Cache.Close]
 // waits for pending invalidations.
