@@ -24,7 +24,8 @@ var (
 	ErrNotFound = errs.ErrNotFound
 	// ErrClosed is returned when the cache is closing or closed, or its instance has stopped after a failure.
 	ErrClosed = errs.ErrClosed
-	// ErrNoLeader is returned when this instance found no leader in time, or has already given up waiting for one.
+	// ErrNoLeader is returned when this instance found no leader in time, or has already given up waiting for one; see
+	// "Writes" in docs/guarantees.md.
 	ErrNoLeader = errs.ErrNoLeader
 	// ErrTimeout is returned when an operation timed out. If its context was canceled instead, the error matches
 	// [context.Canceled] and not ErrTimeout, though it may also match ErrNoLeader or ErrUnknownOutcome.

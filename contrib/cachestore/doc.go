@@ -17,8 +17,8 @@
 // # Failures
 //
 // Reads come from local memory. Once a write returns, every connected instance sees it. An instance that is cut off
-// serves what it has, like a local cache, unless the store has [imdgo.MaxStaleness], or has [imdgo.OnlyCopy] and three
-// or more instances. One that has not joined its cluster returns an error, not a miss.
+// serves what it has, like a local cache, unless [imdgo.MaxStaleness] or [imdgo.OnlyCopy] limits that. One that has not
+// joined its cluster returns an error, not a miss.
 //
 // Writes need a quorum, and fail like [imdgo.Map.Set]. If Set, Delete or Clear fails in a store that evicts, it returns
 // the error, and also invalidates its keys: they miss on this instance immediately, and on the others once the cluster
