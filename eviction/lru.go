@@ -64,9 +64,9 @@ func (p *LRU[E]) Evict(e E) {
 	case noQueue:
 		return
 	case mainQueue:
-		// This is a follower, whose queue is not the leader's. Suppose that it holds a, b and c, oldest first, and the
-		// leader evicts c. The leader must have seen reads of a and b, so move them to the back here too. Otherwise
-		// this node would evict those two first if it became the leader.
+		// This node has not selected e, normally because it is a follower. Suppose that its queue holds a, b and c,
+		// oldest first, and the leader evicts c. The leader has probably seen reads of a and b, so move them to the
+		// back here too. Otherwise this node would evict those two first if it became the leader.
 		for range maxSkips {
 			oldest, _, _ := p.queue.GetOldest()
 			if !p.leaderSkipped(oldest, e) {

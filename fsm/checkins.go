@@ -14,8 +14,8 @@ import (
 // stay until its TTL.
 //
 // So the check-in of a process that has vanished becomes a gap, here from 12:00:00 to 12:00:10. The entries from before
-// its end are reloaded once, and later ones are trusted. A process that closes its cache sends a final check-in
-// instead, which leaves no gap.
+// its end are reloaded once, and later ones are trusted. A process that closes its cache normally sends a final
+// check-in instead, which leaves no gap.
 
 const (
 	// maxCheckIns is the maximum number of processes that are checked in.
@@ -100,8 +100,9 @@ func (l ledger) remove(c *Coverage, hasVanished func(command.Process) bool) {
 	c.CheckIns = slices.DeleteFunc(c.CheckIns, func(in CheckIn) bool { return hasVanished(in.Process) })
 }
 
-// addGap adds a gap that ends now. It consumes a version, because it counts as a change of every key: the value of a
-// running load may predate a lost invalidation, but would look newer than the gap.
+// addGap adds a gap that ends now. A running load may have read its row before the lost invalidation, but its value
+// would look newer than the gap. So the gap takes the next version, as a write does, and counts as a change of every
+// key.
 func (l ledger) addGap(c *Coverage, start int64, p command.Process, loss command.Loss) {
 	now := l.state.clock
 	c.GapEnd = gapEndAt(now)
@@ -114,7 +115,8 @@ func (l ledger) addGap(c *Coverage, start int64, p command.Process, loss command
 	}
 }
 
-// gapEndAt returns the End of a gap that ends now. It is rounded up, like the Birth of the entries that precede it.
+// gapEndAt returns the End of a gap that ends now. An entry records the time of its store rounded up, as a
+// [store.Birth], so the End is rounded in the same way.
 func gapEndAt(now int64) int64 { return store.BirthAt(now).Time(now) }
 
 // cheapestMerge returns the index of the gap to merge into its successor. A merge can only make entries due earlier.

@@ -12,8 +12,9 @@ import (
 // Suppose that node A checks in at 12:00:00, commits a new price of tea at 12:00:03, and crashes before it can
 // invalidate the old one. Without this file, B and C would serve the old price until its TTL.
 //
-// Nobody knows which key has changed, only that A's check-ins have stopped, so Coverage.Through stays at 12:00:00. Each
-// entry from 11:50 then falls into doubt at some time between 12:00:20 and 12:00:59, and the next GetOrLoad reloads it.
+// Nobody knows which key has changed, only that A's check-ins have stopped, so Coverage.Through stays at 12:00:00. An
+// older entry, such as one that was stored at 11:50, then falls into doubt at some time between 12:00:20 and 12:00:59,
+// and the next GetOrLoad reloads it.
 //
 // If A restarts at 12:00:10, its old check-in becomes a gap of those ten seconds. Through advances again, but the
 // entries from before the gap's end are still reloaded.
@@ -105,9 +106,9 @@ func (c *Coverage) gapVersion() uint64 {
 // DoubtFrom returns the time from which the entry under key is in doubt, and must be reloaded. covered is the result of
 // [Coverage.Covered].
 //
-// An invalidation that the entry lacks was made after both stored and covered, so the result is less than bound after
-// the later of them. The keys become due evenly between the end of the grace period and then, to protect the source.
-// Each becomes due at the same time on all nodes, so that one reload serves them all.
+// An invalidation that the entry lacks was made after both stored and covered. So it is enough to reload within bound
+// of the later of the two. With the default bound, the keys become due evenly from 20 to 59 s after covered, to protect
+// the source. Each becomes due at the same time on all nodes, so that one reload serves them all.
 func DoubtFrom(key string, stored, covered int64, bound time.Duration) int64 {
 	bound = min(bound, time.Duration(command.MaxTime)/2) // the sums must not overflow
 	earliest := int64(GracePeriod(bound))

@@ -22,12 +22,14 @@ const partitionGapMargin = int64(time.Second)
 func (s *Store) BirthTime(b store.Birth) int64 { return b.PastTime(s.node.CoarseTime()) }
 
 // mayNeedReload is a cheap test for an entry of a replicated map. If it is false, so are [Map.InDoubt] and
-// [Shard.PrecedesGap], and the entry is not superseded. Every hit of GetOrLoad runs it, and most make no further call.
+// [Shard.PrecedesGap], and this node has not loaded a newer value than the entry's. Every hit of GetOrLoad runs it, and
+// most make no further call.
 func (r *reader) mayNeedReload(e *store.Entry, v *store.Value) bool {
 	c := r.node.Coverage()
 	overdueAt := c.Through + int64(fsm.GracePeriod(fsm.StalenessBound))
-	// A Birth wraps around, so decoding it takes a time near the present. overdueAt serves without reading the clock.
-	// If it is long past, stored may be wrong, but the last line then returns true anyway.
+	// A Birth holds only the low bits of a time, so restoring the others takes a time near the present. overdueAt is
+	// one, and saves reading the clock. If it is long past, stored may be wrong, but the last line then returns true
+	// anyway.
 	stored := v.Birth().PastTime(overdueAt)
 	if stored <= c.GapEnd || e.Validation() == store.Superseded {
 		return true

@@ -22,7 +22,8 @@ import (
 //
 // So a read misses a key whose invalidation is pending on its node, and misses all keys on a node that is not serving
 // yet. C cannot know of the change, but if the map has a MaxStaleness, C stops using a replica that is older than that.
-// A read with a stronger consistency asks the leader instead of missing.
+// On B and C, a GetEntry with a stronger consistency asks the leader instead. A pending invalidation hides its key at
+// every level.
 
 // Hit is the result of a lookup: an entry, which may be missing, and the shard that was read.
 type Hit struct {
@@ -77,7 +78,7 @@ func (m *Map) read(ctx context.Context, key Key, opts ReadOptions) (h Hit, err e
 		m.awaitStore(ctx, key)
 	}
 	h.Entry, err = h.Shard.lookup(ctx, key.Encoded, g)
-	// A Get that follows must not miss what this read has found.
+	// Get misses until the node is serving. One that follows this read must find the entry too, so start serving now.
 	if m.IsReplicated() && !isEventual && err == nil {
 		m.Store.ensureServing(ctx)
 	}

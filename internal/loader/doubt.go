@@ -18,7 +18,7 @@ import (
 // gap, so it would look current, and show 3 until its TTL. A nested call therefore reloads an entry from before a gap
 // immediately.
 //
-// This file decides both; see docs/design/staleness.md.
+// docs/design/staleness.md has the design.
 
 // A doubt is a reason not to return an entry.
 type doubt uint8
@@ -82,7 +82,8 @@ func (l *loader) loadPrecedesGap(s *kv.Shard, age time.Duration) bool {
 //
 // Suppose that the entry holds 3, and a refresh during an outage loads 4. The node keeps the 4, and marks the entry as
 // superseded. After the outage, it drops the 4, and a snapshot can bring back the 3 without its mark. Callers would
-// then see 3 after 4. A partition on other nodes has the same problem, because there is no entry to mark.
+// then see 3 after 4. So wherever the mark may be missing, an entry counts as superseded if it is older than the last
+// value that the node kept in an outage.
 func (l *loader) mayBeSuperseded(h *kv.Hit, stored int64) bool {
 	kept := time.Duration(l.keptInOutage.Load())
 	if kept == 0 || !l.Refresh.IsDue(h.Entry) {
@@ -124,7 +125,8 @@ func (l *loader) revalidationAge(key string, v entries.Validation) (age time.Dur
 }
 
 // findRevalidated completes a lookup that has missed during an outage, because no leader confirms the map's
-// MaxStaleness, or because a partition's replica lags. The data source may have confirmed the entry instead.
+// MaxStaleness, or because a partition's replica lags. If a recent load has returned the entry's value, the entry is
+// current all the same.
 func (l *loader) findRevalidated(h *kv.Hit) {
 	if h.Found() || h.Shard.Period().Outage == 0 {
 		return

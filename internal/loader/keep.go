@@ -10,21 +10,21 @@ import (
 	entries "github.com/inelpandzic/imdgo/internal/store"
 )
 
-// Suppose that the cluster has no leader for five minutes. After one, every entry is in doubt, so node B reloads tea.
-// But replacing the entry takes a write. If B could not keep the result for itself, each read of tea would query the
-// database, which is far worse than a local cache. If it kept the result forever, it would never notice a change that A
-// has made.
+// Suppose that the cluster has no leader for five minutes. After the first minute, every entry is in doubt, so node B
+// reloads tea. But replacing the entry takes a write. If B could not keep the result for itself, each read of tea would
+// query the database, which is far worse than a local cache. If it kept the result forever, it would never notice a
+// change that A has made.
 //
-// So B trusts what it has loaded for under a minute. A full cache has hardly any memory for such local values, but most
-// reloads return what the entry holds already, and B then only marks that as revalidated. If the price has changed, B
-// keeps a local value, and marks the entry as superseded.
+// So B keeps the result as a local value, which it trusts for under a minute, and marks the entry as superseded. But a
+// full cache has hardly any memory for local values. Most reloads return what the entry holds already, so in that case
+// B keeps no copy, and only marks the entry as revalidated for that time.
 //
 // In a healthy cluster, the same local values bridge the time between a load and its store.
 
 const (
 	// A value that the cluster has not taken is trusted for a random time between these limits, so that keys drift
-	// apart. A MaxStaleness above a minute multiplies them by its number of minutes, up to maxTrustFactor, which keeps
-	// them far below the range of an [entries.Validation].
+	// apart. A MaxStaleness above a minute multiplies them by its number of minutes, up to maxTrustFactor. An
+	// [entries.Validation] has few bits for its time, and must not wrap around while it is trusted.
 	minTrust       = 31 * time.Second
 	maxTrust       = 59 * time.Second
 	maxTrustFactor = 60
@@ -70,8 +70,8 @@ func (f *fetch) keep(fl *flight) bool {
 		return false
 	}
 	old, oldValue := f.replacedEntry(fl)
-	// A revalidation records its time in whole seconds, which could cost half of a MaxStaleness of 2 s. With so short a
-	// trust, keep a local value, whose age is exact.
+	// A revalidation records its time in whole seconds, which could cost half of a MaxStaleness of 2 s. So up to a
+	// MaxStaleness of 15 s, keep a local value, whose age is exact.
 	isEqual := oldValue != nil && v.Trust >= minTrust/2 && f.Schema.Plan.Equal(oldValue.Bytes, v.Bytes)
 	isLasting := age < v.TTL/2
 
@@ -117,8 +117,8 @@ func (f *fetch) newLocalValue(fl *flight, trust time.Duration) *local.Value {
 // replacedEntry returns this node's entry under the key of fl, and that entry's value. The value is nil if the entry is
 // missing or unreadable, or was written during the load, and so may be newer than its result.
 //
-// A version other than that of fl normally reveals such a write. Nothing is written during an outage, so there it only
-// means that the lookup could not use the entry.
+// A version other than that of fl normally reveals such a write. No write reaches this node during an outage, so there
+// it only means that the lookup could not use the entry.
 func (f *fetch) replacedEntry(fl *flight) (h kv.Hit, value *result) {
 	h.Entry, _ = fl.Shard.Peek(fl.Key)
 	if h.Version != fl.Version && fl.stamp.Period.Outage == 0 {

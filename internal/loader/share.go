@@ -14,16 +14,16 @@ import (
 // Waiting saves the database a query, but has two dangers.
 //
 // The query may have read the price 3 just before an update to 4, whose Invalidate returned before the second request
-// arrived. If that request took the query's result, it would see a stale price. So a caller receives only the result of
-// a load that started after it arrived. When an earlier load ends, the caller looks the key up again, and the lookup
-// checks the loaded value against the invalidations.
+// arrived. If that request took the query's result, it would see a stale price. So a result is handed only to the
+// callers that arrived before its load started. A later caller looks the key up again when that load ends, and the
+// lookup checks the loaded value against the invalidations.
 //
 // The query may also hang on a dead connection, and then all requests for tea would time out with it. So after half of
 // its time, a caller runs a query of its own.
 
 const (
-	// immediateRetries is how many loads may start beside a running one before further ones back off. Each may only
-	// have had a dead connection.
+	// immediateRetries is how many loads may start beside a running one before further ones back off. A hung load may
+	// just have drawn a dead connection from its pool, and the next one a good one.
 	immediateRetries = 3
 	// maxBackOff limits how long callers keep failing once the source is back. The first load can hang for minutes if
 	// its caller is patient.
@@ -123,7 +123,7 @@ func (w *waiter) hasUseFor(fl *flight) bool {
 		return false
 	case w.isAlone:
 		return f.owner == r
-	case w.hasRefused: // a series of such loads would starve it
+	case w.hasRefused: // it has waited for an error that was not for it, and must not do so forever
 		return r.acceptsErrorsOf(f)
 	}
 	return true
@@ -197,7 +197,7 @@ func (w *waiter) accepts(fl *flight) bool {
 	switch {
 	case f.owner == r:
 		return true
-	case w.isAlone: // another useless result could displace its own
+	case w.isAlone: // it could not decode another caller's result, so it takes only its own
 		return false
 	case fl.result.err != nil:
 		return r.acceptsErrorsOf(f)
@@ -205,8 +205,8 @@ func (w *waiter) accepts(fl *flight) bool {
 	return fl.result.found || r.source.isMany()
 }
 
-// acceptsErrorsOf reports whether r may return an error of f. Any key can fail a GetOrLoadMany, and GetOrLoad must
-// return the error of a function like its own.
+// acceptsErrorsOf reports whether r may return an error of f. The error of a GetOrLoadMany may concern another key of
+// its batch, and a caller expects the error of a function like its own. So only calls of GetOrLoad share errors.
 func (r *request) acceptsErrorsOf(f *fetch) bool {
 	return f.owner == r || (!f.isRefresh() && !r.source.isMany() && !f.source.isMany())
 }

@@ -17,8 +17,9 @@ import (
 // key and tag last changed. A loaded value is stored, or given to a later caller, only if that change came no later
 // than the start of its load. The end of a gap counts as a change of every key.
 //
-// The history can tell only if the node has seen all of it, so a value is valid for one [local.Period]. The node's own
-// writes and invalidations count even before they reach the history; see [Group.Forget].
+// That works only while the node sees every change. A snapshot or an outage interrupts that, and starts a new
+// [local.Period], in which older values fail the check. The node's own writes and invalidations count even before they
+// reach the history; see [Group.Forget].
 
 // A check asks whether a key and its tags are unchanged since the given versions.
 type check struct {

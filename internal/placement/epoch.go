@@ -93,8 +93,8 @@ func (r Row) Next(want []ProcessID, reports []Report) (Row, bool) {
 // guaranteed to contain every acknowledged write.
 //
 // Suppose that the voters are A, B and C. Each write is on two of them, so if A and B remain, one of them has it, and
-// the voters stay as they are. If only A remains, it may lack a write. It then becomes the only voter, because the
-// others would never return to form a quorum.
+// all three stay voters, A and B under their new IDs. If only A remains, it may lack a write, and could never form a
+// quorum. So if the remaining replicas are not complete, the first of them becomes the only voter.
 func (r Row) Inherit(successors map[ProcessID]ProcessID) (voters []ProcessID, complete bool) {
 	var remaining []ProcessID
 	for _, v := range r.Voters {

@@ -4,8 +4,8 @@
 //   - [Watermarks] extends the evidence to the partitions that the process reads.
 //   - A [Reporter] logs which member causes reloads.
 //
-// The check-in of a process that has vanished becomes a gap when package registry retires that process, or
-// when its successor checks in.
+// The check-in of a process that has vanished becomes a gap when the leader removes that process (see package
+// registry), or when its successor checks in.
 package checkin
 
 import (
@@ -25,17 +25,18 @@ import (
 )
 
 // Suppose that node A invalidates tea at 12:00:03, but the removal is stuck in A's queue, because its partition has no
-// leader. A's check-ins still get through. If they claimed the current time, B would conclude that it has missed
-// nothing, and serve the old price for as long as the removal is stuck.
+// leader. A could still check in. If it claimed the current time, B would conclude that it has missed nothing, and
+// serve the old price for as long as the removal is stuck.
 //
-// So a check-in claims only the time of the oldest pending invalidation. A's stay at 12:00:03, as if A had crashed, and
-// B reloads within a minute. They advance again once the removal is committed.
+// So a check-in may claim only the time of the oldest pending invalidation. That adds nothing to A's check-in of
+// 12:00:00, so A sends no more, as if it had crashed, and B reloads within a minute. A resumes once the removal is
+// committed.
 
 const (
 	// interval is the cluster time between check-ins.
 	interval = 5 * time.Second
-	// checkInTimeout lets a check-in pass a long queue of writes. It also limits how often a node that receives a
-	// snapshot checks in, because that node sees no results, so it must be well below [fsm.GracePeriod].
+	// checkInTimeout lets a check-in pass a long queue of writes. A node that is receiving a snapshot applies nothing,
+	// so each of its check-ins takes this long. It must therefore be well below [fsm.GracePeriod].
 	checkInTimeout = 10 * time.Second
 	// tick is how often a process looks whether a check-in is due.
 	tick = time.Second
@@ -172,8 +173,9 @@ func (c *Client) checkIn(ctx context.Context) error {
 	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {
 		return nil
 	}
-	// Take the claim back to the oldest pending invalidation, after which it may add nothing. The queue is read after
-	// the time: otherwise an invalidation that was made between the two reads would count as committed.
+	// Take the claim back to the oldest pending invalidation. It may then be no newer than the recorded one, and is not
+	// sent. The queue is read after the time: otherwise an invalidation that was made between the two reads would count
+	// as committed.
 	_, age := c.queue.Pending()
 	claim.Through = max(claim.Through-int64(age), 0)
 	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {

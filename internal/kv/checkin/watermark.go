@@ -15,8 +15,9 @@ import (
 // in the metadata log. But B's replica of partition 3 is cut off, and still holds the old price. By the check-ins
 // alone, B would trust that entry until its TTL.
 //
-// So B counts a check-in for a partition only after catching up with that partition. If it cannot, the watermark stays
-// behind, and B reloads the partition's entries within a minute.
+// So B counts a check-in for a partition only after catching up with that partition. The time up to which it has done
+// so is the partition's watermark. If B cannot catch up, the watermark stays behind, and B reloads the partition's
+// entries within a minute.
 
 // A Partition is a Raft group whose replicas can lag behind the check-ins, which are in the metadata group.
 type Partition interface {
@@ -106,7 +107,8 @@ func (ws *Watermarks) due(next *evidence) (due []*Watermark) {
 	return due
 }
 
-// Through returns the time before which this node's reads of the partition include all invalidations, gaps apart.
+// Through returns the time before which this node's reads of the partition include all invalidations, except for those
+// that gaps have lost.
 func (w *Watermark) Through() int64 {
 	cluster := w.node.Cluster()
 	last := w.last.Load()
