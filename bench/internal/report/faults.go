@@ -80,11 +80,11 @@ func (s *summary) describeFault(name, cache string) string {
 	staleness := "stale for " + formatAbout(longest.Max)
 	switch {
 	case longest.Max == 0:
-		staleness = "never stale"
+		staleness = "not stale"
 	case longest.Max > minPersistence && persisting.Max > 0:
 		staleness = "**still stale** after " + formatAbout(longest.Max)
 	}
-	return staleness + "; " + s.median(name, cache, ExtraQueries) + " extra queries"
+	return staleness + "<br>" + s.median(name, cache, ExtraQueries) + " extra queries"
 }
 
 // formatAbout formats nanoseconds as whole seconds, or below one, as milliseconds.

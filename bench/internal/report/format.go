@@ -9,6 +9,8 @@ import (
 // Duration formats nanoseconds with three significant digits.
 func Duration(ns float64) string {
 	switch {
+	case ns == 0:
+		return "0"
 	case ns < 999.5:
 		return threeDigits(ns) + " ns"
 	case ns < 999.5e3:

@@ -194,8 +194,8 @@ func TestFaultSummaryShowsTheWorstRound(t *testing.T) {
 		add("writer", pubSubName, 70*time.Second, 1, -123)
 	}
 	got := FaultSummary(r)
-	for _, want := range []string{"| never stale; 0 extra queries | stale for 2 ms; 0 extra queries |",
-		"| stale for 58 s; 100 extra queries | **still stale** after 70 s; -123 extra queries |", "of 3 rounds"} {
+	for _, want := range []string{"| not stale<br>0 extra queries | stale for 2 ms<br>0 extra queries |",
+		"| stale for 58 s<br>100 extra queries | **still stale** after 70 s<br>-123 extra queries |", "of 3 rounds"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the summary lacks %q:\n%s", want, got)
 		}

@@ -18,7 +18,7 @@ func Summary(r *Report) string {
 // ServiceSummary returns the table of the service with a database for the project's README.
 func ServiceSummary(r *Report) string {
 	s := &summary{report: r}
-	text := s.format(s.serviceTable(), "All stale reads, and otherwise medians,")
+	text := s.format(s.serviceTable(), "Total stale reads, and medians,")
 	idle := cmp.Or(r.formatIdle("imdgo-secret"), notMeasured)
 	partitioned := cmp.Or(r.formatIdle("imdgo-partitioned"), notMeasured)
 	return fmt.Sprintf("%s The machine was at most %s busy. An idle imdgo instance takes %s of a core, or %s with a "+

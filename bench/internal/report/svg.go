@@ -11,7 +11,7 @@ import (
 // Chart dimensions, in SVG user units.
 const (
 	margin      = 24
-	cachesLeft  = margin + 146 // the labels of the caches follow those of the workloads
+	cachesLeft  = margin + 166 // the labels of the caches follow those of the workloads
 	panelsLeft  = cachesLeft + 130
 	panelWidth  = 176
 	valueWidth  = 72 // the room for a number after the longest bar
