@@ -64,11 +64,11 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 		"too noisy to quote")
 	var selected []recording
 	for _, r := range recordings {
-		flags.BoolFunc(r.flag, "measure "+r.subject+", and write the results to the READMEs; with -quick, only print them",
-			func(string) error {
-				selected = append(selected, r)
-				return nil
-			})
+		help := "measure " + r.subject + ", and write the results to the READMEs; with -quick, only print them"
+		flags.BoolFunc(r.flag, help, func(string) error {
+			selected = append(selected, r)
+			return nil
+		})
 	}
 	flags.IntVar(&o.Rounds, "rounds", 5, "rounds per case; results are medians")
 	flags.DurationVar(&o.Duration, "duration", time.Second, "duration of each load, excluding the warm-up")
@@ -98,7 +98,8 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	err = errors.Join(s.parseSystems(*systems), s.parseCaches(*caches), s.parseCallers(*callers), s.check(flags.Args()))
 	switch {
 	case len(selected) > 1:
-		err = errors.Join(err, fmt.Errorf("-%s and -%s must run one after the other", selected[0].flag, selected[1].flag))
+		conflict := fmt.Errorf("-%s and -%s must run one after the other", selected[0].flag, selected[1].flag)
+		err = errors.Join(err, conflict)
 	case len(selected) == 1:
 		err = errors.Join(err, s.planRecording(selected[0], *quick, stderr))
 	case *cases == "" && *quick:
