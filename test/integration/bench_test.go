@@ -382,7 +382,8 @@ func BenchmarkGet(b *testing.B) {
 func BenchmarkLookups(b *testing.B) {
 	c, results := newSingleNode(b), make(roundResults)
 	m := open[int, record](b, c, "m", imdgo.TTL(time.Hour))
-	bounded := open[int, record](b, c, "m", imdgo.MaxStaleness(time.Second))
+	// A cache without a port is always current, and would skip the check.
+	bounded := open[int, record](b, tcpNodes(b, 1)[0], "m", imdgo.TTL(time.Hour), imdgo.MaxStaleness(time.Second))
 	// A clock of another type never ticks, so each hit is like an infrequent one.
 	infrequent := open[int, record](b, newSingleNode(b, imdgo.WithClock(struct{ imdgo.Clock }{clock.Default()})), "m",
 		imdgo.TTL(time.Hour))
@@ -390,6 +391,7 @@ func BenchmarkLookups(b *testing.B) {
 	ok(b, err)
 	for i := range 512 {
 		ok(b, m.Set(ctx, i, record{Owner: "Ada"}))
+		ok(b, bounded.Set(ctx, i, record{Owner: "Ada"}))
 		ok(b, infrequent.Set(ctx, i, record{Owner: "Ada"}))
 		_, err := local.GetOrLoad(ctx, i, func(context.Context, int) (record, error) { return record{}, nil })
 		ok(b, err)
