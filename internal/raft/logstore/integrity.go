@@ -18,8 +18,8 @@ type (
 	// alternate between the two meta pages. Root and Freelist are page numbers, and Pages is the number of
 	// pages.
 	meta struct {
-		PageSize                            uint32
-		Root, Freelist, Pages, Tx, Checksum uint64
+		_, _, PageSize, _                      uint32
+		Root, _, Freelist, Pages, Tx, Checksum uint64
 	}
 	pageHeader struct {
 		ID          uint64
@@ -40,31 +40,12 @@ const (
 	freelistOverflow = 0xFFFF // if a freelist page has this Count, the real count precedes the page IDs
 )
 
-// order is the byte order of the file. The functions below panic if b is too short. They avoid binary.Decode, which
-// would add its reflective decoder to every program.
-var order = binary.NativeEndian
-
-func decodeMeta(b []byte) meta {
-	return meta{
-		PageSize: order.Uint32(b[8:]),
-		Root:     order.Uint64(b[16:]),
-		Freelist: order.Uint64(b[32:]),
-		Pages:    order.Uint64(b[40:]),
-		Tx:       order.Uint64(b[48:]),
-		Checksum: order.Uint64(b[56:]),
+// decode decodes a T from the start of b. It panics if b is too short.
+func decode[T any](b []byte) (v T) {
+	if _, err := binary.Decode(b, binary.NativeEndian, &v); err != nil {
+		panic(err)
 	}
-}
-
-func decodePageHeader(b []byte) pageHeader {
-	return pageHeader{order.Uint64(b), order.Uint16(b[8:]), order.Uint16(b[10:]), order.Uint32(b[12:])}
-}
-
-func decodeBranchElement(b []byte) branchElement {
-	return branchElement{order.Uint32(b), order.Uint32(b[4:]), order.Uint64(b[8:])}
-}
-
-func decodeLeafElement(b []byte) leafElement {
-	return leafElement{order.Uint32(b), order.Uint32(b[4:]), order.Uint32(b[8:]), order.Uint32(b[12:])}
+	return v
 }
 
 // readMeta reads and verifies the meta page at the given offset.
@@ -73,7 +54,7 @@ func readMeta(f io.ReaderAt, offset int64) (meta, error) {
 	if _, err := f.ReadAt(b, offset+headerSize); err != nil {
 		return meta{}, corruptf("reading meta page at offset %d: %w", offset, err)
 	}
-	m := decodeMeta(b)
+	m := decode[meta](b)
 	if m.Checksum != metaChecksum(b) {
 		return meta{}, corruptf("checksum mismatch in meta page at offset %d", offset)
 	}
@@ -186,7 +167,7 @@ func (c *integrityCheck) markUsed(id uint64) {
 func (c *integrityCheck) readPage(id uint64) (pageHeader, []byte) {
 	offset := int64(id) * int64(c.meta.PageSize)
 	size := int64(c.meta.PageSize)
-	header := decodePageHeader(c.read(offset, headerSize))
+	header := decode[pageHeader](c.read(offset, headerSize))
 	if header.ID != id {
 		panic(fmt.Sprintf("page %d identifies itself as page %d", id, header.ID))
 	}
@@ -202,11 +183,11 @@ func (c *integrityCheck) readFreelist() {
 	count := uint64(header.Count)
 	ids := p[headerSize:]
 	if count == freelistOverflow {
-		count = order.Uint64(ids)
+		count = decode[uint64](ids)
 		ids = ids[8:]
 	}
 	for i := range count {
-		c.markUsed(order.Uint64(ids[8*i:]))
+		c.markUsed(decode[uint64](ids[8*i:]))
 	}
 }
 
@@ -220,12 +201,12 @@ func (c *integrityCheck) checkTree(id uint64, firstKey []byte) {
 // checkElements checks a page's elements. bbolt stores all element headers first, then each key followed by its
 // value.
 func (c *integrityCheck) checkElements(p, firstKey []byte) {
-	header := decodePageHeader(p)
+	header := decode[pageHeader](p)
 	end := headerSize * (1 + int(header.Count))
 	for i := range int(header.Count) {
 		offset := headerSize * (1 + i)
-		branch := decodeBranchElement(p[offset:])
-		leaf := decodeLeafElement(p[offset:])
+		branch := decode[branchElement](p[offset:])
+		leaf := decode[leafElement](p[offset:])
 		if header.Kind != leafPage {
 			leaf = leafElement{Pos: branch.Pos, KeySize: branch.KeySize}
 		}
@@ -240,8 +221,8 @@ func (c *integrityCheck) checkElements(p, firstKey []byte) {
 		switch {
 		case header.Kind != leafPage:
 			c.checkTree(branch.Child, key)
-		case leaf.Bucket != 0 && order.Uint64(value) != 0:
-			c.checkTree(order.Uint64(value), nil)
+		case leaf.Bucket != 0 && decode[uint64](value) != 0:
+			c.checkTree(decode[uint64](value), nil)
 		case leaf.Bucket != 0: // an inline bucket, which has no page of its own
 			c.checkElements(value[headerSize:], nil)
 		}

@@ -2,6 +2,7 @@ package logstore
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"os"
 	"path/filepath"
@@ -11,6 +12,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
+var order = binary.NativeEndian
+
 const branchPage, freelistPage = 1, 16
 
 // changePages applies change to every page of the given kind, including unused pages.
@@ -18,7 +21,7 @@ func changePages(file []byte, kind uint16, change func(p []byte)) []byte {
 	size := os.Getpagesize()
 	for id := 2; id < len(file)/size; id++ {
 		p := file[id*size : (id+1)*size]
-		if header := decodePageHeader(p); header.ID == uint64(id) && header.Kind == kind {
+		if header := decode[pageHeader](p); header.ID == uint64(id) && header.Kind == kind {
 			change(p)
 		}
 	}
@@ -54,7 +57,7 @@ func TestOpenRejectsCorruptPages(t *testing.T) {
 			"referenced twice"},
 		{"a branch has the wrong first key", pages(branchPage, func(p []byte) {
 			element := p[headerSize:]
-			element[decodeBranchElement(element).Pos+7]--
+			element[decode[branchElement](element).Pos+7]--
 		}), "invalid offset"},
 		{"pages claim 2^27 overflow pages", pages(leafPage, func(p []byte) { order.PutUint32(p[12:], 1<<27) }),
 			"referenced twice"},
