@@ -1,9 +1,9 @@
 package fsm
 
 import (
+	"cmp"
 	"maps"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 
@@ -184,7 +184,7 @@ func (reg *Registry) retire(retired map[command.Process]bool) {
 	}
 	// Sort for determinism: maps whose limits are lowered evict entries in the order in which they are
 	// updated here.
-	sort.Slice(ids, func(i, j int) bool { return ids[i].Name < ids[j].Name })
+	slices.SortFunc(ids, func(a, b MapID) int { return cmp.Compare(a.Name, b.Name) })
 	for _, id := range ids {
 		r := reg.state.registrations[id]
 		r.Registrants = slices.DeleteFunc(slices.Clone(r.Registrants), isRetired)

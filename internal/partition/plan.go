@@ -4,7 +4,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"sort"
 	"time"
 )
 
@@ -64,7 +63,7 @@ func spreadLeaders(want [][]processID, avoid []processID) {
 		leads[node] = len(want)
 	}
 	for _, nodes := range want {
-		sort.SliceStable(nodes, func(i, j int) bool { return leads[nodes[i]] < leads[nodes[j]] })
+		slices.SortStableFunc(nodes, func(a, b processID) int { return leads[a] - leads[b] })
 		leads[nodes[0]]++
 	}
 }

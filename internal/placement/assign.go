@@ -3,7 +3,6 @@ package placement
 import (
 	"cmp"
 	"slices"
-	"sort"
 )
 
 // Member is a node that can hold partitions.
@@ -167,7 +166,7 @@ func (a *assignment) rebalance(maxLoss int) bool {
 	for n := range fullest {
 		fullest[n] = n
 	}
-	sort.SliceStable(fullest, func(i, j int) bool { return a.replicaCounts[fullest[i]] > a.replicaCounts[fullest[j]] })
+	slices.SortStableFunc(fullest, func(n, m int) int { return a.replicaCounts[m] - a.replicaCounts[n] })
 	for _, full := range fullest {
 		if a.replicaCounts[full]-slices.Min(a.replicaCounts) < 2 {
 			break

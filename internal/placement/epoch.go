@@ -2,7 +2,6 @@ package placement
 
 import (
 	"slices"
-	"sort"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
 )
@@ -53,7 +52,7 @@ func (r Row) nextStart(reports []Report) (protocol.LogPosition, bool) {
 	if n <= 0 {
 		return protocol.LogPosition{}, false
 	}
-	sort.Slice(logs, func(i, j int) bool { return logs[i].End().After(logs[j].End()) })
+	slices.SortFunc(logs, func(p, q Report) int { return q.End().Compare(p.End()) })
 	logs = logs[:n]
 	for common := logs[n-1]; ; common.Terms = common.Terms[:len(common.Terms)-1] {
 		end := common.End()

@@ -3,11 +3,11 @@
 package budget
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
-	"sort"
 	"sync"
 	"time"
 
@@ -108,7 +108,7 @@ func (t *Tracker) sorted(members group.Servers, limit command.Budget) (all []com
 	if slices.ContainsFunc(members.IDs(), func(id transport.NodeID) bool { return t.nodes[id].bytes == 0 }) {
 		all = append(all, limit)
 	}
-	sort.SliceStable(all, func(i, j int) bool { return all[i].Bytes < all[j].Bytes })
+	slices.SortStableFunc(all, func(a, b command.Budget) int { return cmp.Compare(a.Bytes, b.Bytes) })
 	return all
 }
 

@@ -5,7 +5,7 @@ package clocksync
 
 import (
 	"context"
-	"sort"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -107,7 +107,7 @@ func (s *Syncer) correctLeaderClock(ctx context.Context) {
 // it returns the earlier value: too early a time only keeps entries a little longer, whereas too late a
 // time would expire them.
 func lowerMedian(times []int64) int64 {
-	sort.Slice(times, func(i, j int) bool { return times[i] < times[j] })
+	slices.Sort(times)
 	return times[(len(times)-1)/2]
 }
 

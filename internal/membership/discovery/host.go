@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -177,7 +176,7 @@ func (h Host) preferredIP(own, peers []netip.Addr) (netip.Addr, bool) {
 // unicastByFamily returns the addresses that are valid beyond their link, IPv4 first.
 func unicastByFamily(ips []netip.Addr) []netip.Addr {
 	ips = slices.DeleteFunc(slices.Clone(ips), func(ip netip.Addr) bool { return !ip.IsGlobalUnicast() })
-	sort.SliceStable(ips, func(i, j int) bool { return ips[i].BitLen() < ips[j].BitLen() })
+	slices.SortStableFunc(ips, func(a, b netip.Addr) int { return cmp.Compare(a.BitLen(), b.BitLen()) })
 	return ips
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sort"
 	"strings"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -66,9 +65,7 @@ func compareLogs(members []*member) {
 			chosen[at.group] = at
 		}
 	}
-	groups := slices.Collect(maps.Keys(chosen))
-	sort.Slice(groups, func(i, j int) bool { return groups[i] < groups[j] })
-	for _, group := range groups {
+	for _, group := range slices.Sorted(maps.Keys(chosen)) {
 		at := chosen[group]
 		for _, r := range replicas[at] {
 			r.Mismatches = append(r.Mismatches, Checksum{Group: group, Index: at.index, Hash: r.sum})
@@ -114,11 +111,8 @@ func Divergences(rows []Row) (all []Divergence) {
 			sides[c] = append(sides[c], r.ID())
 		}
 	}
-	sums := slices.Collect(maps.Keys(sides))
-	sort.Slice(sums, func(i, j int) bool {
-		a := sides[sums[i]]
-		b := sides[sums[j]]
-		return cmp.Or(cmp.Compare(sums[i].Group, sums[j].Group), len(a)-len(b), slices.Compare(a, b)) < 0
+	sums := slices.SortedFunc(maps.Keys(sides), func(a, b Checksum) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), len(sides[a])-len(sides[b]), slices.Compare(sides[a], sides[b]))
 	})
 	for _, c := range sums {
 		if len(all) == 0 || all[len(all)-1].Group != c.Group {

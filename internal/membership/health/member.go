@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"maps"
-	"sort"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -137,7 +137,7 @@ func slowThreshold(all []time.Duration) time.Duration {
 	if len(all) == 0 {
 		return minSlowLatency
 	}
-	sort.Slice(all, func(i, j int) bool { return all[i] < all[j] })
+	slices.Sort(all)
 	return max(minSlowLatency, slowFactor*all[(len(all)-1)/2])
 }
 

@@ -1,10 +1,10 @@
 package lifecycle
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
-	"sort"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/membership/quorum"
@@ -144,7 +144,7 @@ func (m *Machine) abortRecovery(err error) {
 func (m *Machine) requestConsent(s *survey) error {
 	members := s.peers(func(r Peer) bool { return r.Cluster == m.cluster })
 	// With a common order, competitors meet early.
-	sort.Slice(members, func(i, j int) bool { return members[i].ID.Name() < members[j].ID.Name() })
+	slices.SortFunc(members, func(a, b Peer) int { return cmp.Compare(a.ID.Name(), b.ID.Name()) })
 	// In this mode, any newer log may hold an acknowledged write, even that of a non-voter without the state.
 	needsNewest := m.attempt.mode == RecoverNewestLog
 	for _, r := range members {

@@ -1,11 +1,11 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"sort"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -356,7 +356,9 @@ func (l *Leadership) sample() leaderSample {
 func (l *Leadership) forceStepDown(ctx context.Context, term uint64) {
 	r := l.replica
 	voters := l.otherVoters()
-	sort.SliceStable(voters, func(i, j int) bool { return r.MatchIndex(voters[i]) > r.MatchIndex(voters[j]) })
+	slices.SortStableFunc(voters, func(a, b transport.NodeID) int {
+		return cmp.Compare(r.MatchIndex(b), r.MatchIndex(a))
+	})
 	for _, v := range voters {
 		err := l.nominate(ctx, term, v)
 		if err != nil && ctx.Err() == nil {

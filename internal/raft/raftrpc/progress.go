@@ -3,7 +3,6 @@ package raftrpc
 import (
 	"io"
 	"slices"
-	"sort"
 	"sync"
 	"time"
 
@@ -73,7 +72,7 @@ func (p *Progress) QuorumContact(followers []transport.NodeID, n int) time.Time 
 	for i, id := range followers {
 		times[i] = p.followers[id].lastContact
 	}
-	sort.Slice(times, func(i, j int) bool { return times[i].Before(times[j]) })
+	slices.SortFunc(times, time.Time.Compare)
 	return times[len(times)-n]
 }
 

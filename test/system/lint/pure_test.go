@@ -56,7 +56,7 @@ func TestLifecycleIsPure(t *testing.T) {
 // lifecycleImports lists the packages that package lifecycle may import. It may use only the listed names of a package
 // that is not entirely pure.
 var lifecycleImports = map[string][]string{
-	"cmp": nil, "errors": nil, "slices": nil, "sort": nil, "strconv": nil, "strings": nil,
+	"cmp": nil, "errors": nil, "slices": nil, "strconv": nil, "strings": nil,
 
 	"fmt":  {"Errorf", "Sprint", "Sprintf"},
 	"time": {"Duration", "Time", "Millisecond", "Second", "Minute"},
