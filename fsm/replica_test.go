@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -211,7 +212,11 @@ func (m *Machine) invariants() error {
 // invariants checks that the worklist contains every map that needs maintenance, and no cleared map.
 func (w *worklist) invariants(maps map[string]*mapState) error {
 	expiring, evictable := 0, 0
+	var sweeping []*mapState
 	for name, s := range maps {
+		if s.tombstones.Load() != nil {
+			sweeping = append(sweeping, s)
+		}
 		s.entries.Each(func(e *store.Entry) { expiring += int(boolToBit(e.Value().Expiry() != 0)) })
 		if s.heapPos > 0 {
 			evictable++
@@ -220,6 +225,10 @@ func (w *worklist) invariants(maps map[string]*mapState) error {
 			(s.needsShrinking() || s.entries.Rebuilding()) && !s.busy {
 			return fmt.Errorf("map %q: evictable: %v, busy: %v", name, s.heapPos > 0, s.busy)
 		}
+	}
+	slices.SortFunc(sweeping, compareNames)
+	if !slices.Equal(w.sweeping, sweeping) {
+		return fmt.Errorf("%d maps are being swept, want %d others", len(w.sweeping), len(sweeping))
 	}
 	if w.expiries.Len() != expiring || len(w.evictable) != evictable {
 		return fmt.Errorf("%d expiring entries and %d evictable maps, want %d and %d",

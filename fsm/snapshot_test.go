@@ -55,7 +55,19 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 		maxNotAfter:  9,
 		rows:         []row{{1, 9, command.Result{Code: 1}}},
 	}, 0)
+	dead := func(list ...tombstone) []byte { return (&tombstones{list: list}).record() }
+	tooMany := make([]tombstone, maxTombstones+1)
+	for i := range tooMany {
+		tooMany[i] = tombstone{uint64(i), 4}
+	}
 	for name, records := range map[string][][]byte{
+		"tombstones without a map": {head, dead(tombstone{1, 4})},
+		"repeated tombstones":      {head, table, dead(tombstone{1, 4}), dead(tombstone{2, 4})},
+		"truncated tombstone":      {head, table, dead(tombstone{1, 4})[:tombstonesRecordSize+8]},
+		"unsorted tombstones":      {head, table, dead(tombstone{2, 4}, tombstone{1, 4})},
+		"too many tombstones":      {head, table, dead(tooMany...)},
+		"future tombstone":         {head, table, dead(tombstone{1, 5})},
+		"future ClearTagged":       {head, table, (&tombstones{clearVersion: 5}).record()},
 		"record before the header": {table},
 		"two heads":                {head, head},
 		"empty record":             {head, {}},
@@ -111,6 +123,9 @@ func FuzzBuilder(f *testing.F) {
 	}, 0), []byte{recordMap})
 	c := Coverage{Through: 1, CheckIns: []CheckIn{{process("a", 1), 1}}, Gaps: []Gap{{End: 2, Version: 3}}}
 	f.Add(c.record(), new(removals).record())
+	ts := tombstones{list: []tombstone{{1, 3}, {command.HashTag("x"), 4}}, clearVersion: 2, clearCursor: 1}
+	f.Add(appendMap(nil, &mapContents{mapType: sessions.Type, mapOptions: mapOptions{limits: noLimits}}, sessions.Name),
+		ts.record())
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		build := NewBuilder()
 		head := appendHeader(nil, 1, 2, 3, 4, math.MaxInt64, 0, command.Budget{Bytes: math.MaxInt64})
@@ -121,6 +136,11 @@ func FuzzBuilder(f *testing.F) {
 		m := newReplica(t)
 		m.Adopt(build)
 		m.do(m.Clock()+1, set("k", "v", command.TTL{}), checkIn(process("a", 2), 1))
+		m.doLazily(setTagged(sessions, "tagged", noTTL, "x"), deleteTagged("x"))
+		m.sweep(2 * maxTombstones)
+		if len(m.worklist.sweeping) > 0 {
+			t.Error("the sweep does not end")
+		}
 	})
 }
 

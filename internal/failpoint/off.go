@@ -16,3 +16,7 @@ func At(point string, node any) (again bool) { return false }
 
 // SetHook does nothing without the build tag chaos.
 func SetHook(func(point string, node any) (again bool)) {}
+
+// Threshold returns usual, or with the build tag chaos, low. It lets the harness's small workloads reach the code
+// beyond a large threshold.
+func Threshold(usual, low int64) int64 { return usual }

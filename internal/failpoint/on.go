@@ -14,3 +14,6 @@ func At(point string, node any) (again bool) {
 	at := hook.Load()
 	return at != nil && (*at)(point, node)
 }
+
+// Threshold returns low.
+func Threshold(usual, low int64) int64 { return low }

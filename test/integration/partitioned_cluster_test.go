@@ -21,7 +21,7 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-func openPartitioned[V any](t *testing.T, cache *imdgo.Cache, name string,
+func openPartitioned[V any](t testing.TB, cache *imdgo.Cache, name string,
 	opts ...imdgo.MapOption) *imdgo.PartitionedMap[string, V] {
 	t.Helper()
 	m, err := imdgo.OpenPartitionedMap[string, V](cache, name, opts...)
