@@ -72,6 +72,18 @@ func (b *budget) noteReadError(err error) {
 	b.unreadable = err != nil
 }
 
+// warnIfShareOfHost warns if the budget is a percentage of the host, because the container shows no limit.
+func (b *budget) warnIfShareOfHost() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	hasWarned := b.unreadable
+	if b.settings.isPercentage() && b.processLimit.IsHostOfContainer() && !hasWarned {
+		b.log.Warn("container shows no memory limit, so the budget is a share of the host's memory: "+
+			"give the container itself a limit, or set GOMEMLIMIT or WithMemoryBytes",
+			"event", "memory_limit_unreadable", "budget_bytes", b.total)
+	}
+}
+
 // setLimitsGC makes b maintain the collector's soft limit from now on, or no longer.
 func (b *budget) setLimitsGC(limitsGC bool) {
 	b.mu.Lock()
@@ -162,6 +174,9 @@ func (s *budgetSet) add(b *budget) {
 	defer s.mu.Unlock()
 	s.all = append(s.all, b)
 	b.setLimitsGC(s.isProcess && b.settings.isPercentage())
+	if s.isProcess {
+		b.warnIfShareOfHost()
+	}
 	var total int64
 	for _, b := range s.all {
 		total += b.bytes()

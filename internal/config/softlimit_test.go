@@ -36,6 +36,8 @@ type container struct {
 func inContainer(t *testing.T, name string, f func(c *container)) {
 	t.Run(name, func(t *testing.T) {
 		t.Setenv("GOMEMLIMIT", "")
+		t.Setenv("KUBERNETES_SERVICE_HOST", "")
+		t.Setenv("ECS_CONTAINER_METADATA_URI_V4", "")
 		defer debug.SetMemoryLimit(debug.SetMemoryLimit(noLimit))
 		defer func(system memlimit.Sources) { memlimit.System = system }(memlimit.System)
 		synctest.Test(t, func(t *testing.T) {
@@ -106,7 +108,7 @@ func unsafeProblem(cache *imdgo.Cache) string {
 }
 
 func TestSoftLimitIsAShareOfTheContainer(t *testing.T) {
-	for limit, want := range map[int64]int64{1000: 900, 320: 288, 256: 224, 64: 32, 40: 20} {
+	for limit, want := range map[int64]int64{1000: 900, 320: 288, 256: 224, 128: 112, 64: 48, 40: 30} {
 		inContainer(t, fmt.Sprint(limit, " MiB"), func(c *container) {
 			c.limit.Store(limit * mib)
 			cache := c.start()
@@ -266,6 +268,34 @@ func TestProblemWhileTheLiveHeapIsNearTheLimit(t *testing.T) {
 			runtime.GC()
 			if got := unsafeProblem(cache); got != "" {
 				c.Errorf("after the heap has shrunk, got the problem %q", got)
+			}
+		})
+	}
+}
+
+func TestWarningIfTheBudgetIsAShareOfTheHost(t *testing.T) {
+	const ecs, kubernetes = "ECS_CONTAINER_METADATA_URI_V4", "KUBERNETES_SERVICE_HOST"
+	percent := imdgo.WithMemoryPercent(20)
+	for name, test := range map[string]struct {
+		variable         string
+		limit, softLimit int64
+		budget           imdgo.Option
+		warns            bool
+	}{
+		"ECS":               {ecs, 0, noLimit, percent, true},
+		"Kubernetes":        {kubernetes, 0, noLimit, percent, true},
+		"no container":      {"OTHER", 0, noLimit, percent, false},
+		"container's limit": {ecs, 1000 * mib, noLimit, percent, false},
+		"GOMEMLIMIT":        {ecs, 0, 1000 * mib, percent, false},
+		"fixed size":        {ecs, 0, noLimit, imdgo.WithMemoryBytes(100 * mib), false},
+	} {
+		inContainer(t, name, func(c *container) {
+			c.Setenv(test.variable, "set")
+			c.limit.Store(test.limit)
+			debug.SetMemoryLimit(test.softLimit)
+			c.close(c.start(test.budget))
+			if warns := strings.Contains(c.log.String(), "share of the host"); warns != test.warns {
+				c.Errorf("got a warning = %t, want %t:\n%s", warns, test.warns, &c.log)
 			}
 		})
 	}

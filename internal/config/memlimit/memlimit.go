@@ -21,6 +21,13 @@ type Limit struct {
 // IsContainer reports whether l is the limit of a container.
 func (l Limit) IsContainer() bool { return l.Source == "cgroup" }
 
+// IsHostOfContainer reports whether l is the memory of the whole machine, although the process runs in a container of
+// Amazon ECS or Kubernetes. On ECS, a container may not see the limit of its task.
+func (l Limit) IsHostOfContainer() bool {
+	isInContainer := os.Getenv("ECS_CONTAINER_METADATA_URI_V4") != "" || os.Getenv("KUBERNETES_SERVICE_HOST") != ""
+	return isInContainer && l.Source == "machine"
+}
+
 // String returns the limit in MiB, with its source.
 func (l Limit) String() string { return fmt.Sprintf("%d MiB (%s)", l.Bytes>>20, l.Source) }
 
@@ -96,10 +103,14 @@ func ReadGC() GC {
 	automatic.Lock()
 	defer automatic.Unlock()
 	limit := currentSoftLimit()
+	isAutomatic := limit == automatic.limit
+	if isAutomatic {
+		limit = automatic.usual // raising it must not silence the warning about a large heap
+	}
 	return GC{
 		Percent:     readMetric("/gc/gogc:percent"),
 		MemLimit:    limit,
-		IsAutomatic: limit == automatic.limit,
+		IsAutomatic: isAutomatic,
 		Live:        readMetric("/gc/heap/live:bytes"),
 	}
 }
