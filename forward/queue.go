@@ -29,6 +29,11 @@ const (
 	// maxQueueBytes bounds the size of the queued operations, which pile up mostly while there is no
 	// leader. Additional callers block before their operation is encoded.
 	maxQueueBytes = 64 << 20
+	// Operations of at least minLargeBytes also share maxLargeBytes. Queuing more of them than can be in flight would
+	// only copy them early, and delay the small ones. Each counts as at most maxLargeWeight, so that they overlap.
+	minLargeBytes  = 16 << 10
+	maxLargeWeight = 1 << 20
+	maxLargeBytes  = maxInFlight * maxLargeWeight
 	// manyReaders is the number of readers of one barrier from which the next barrier waits for them.
 	manyReaders = 8
 )
@@ -60,6 +65,7 @@ type Queue struct {
 	cfg         Config
 	wake        chan struct{} // signaled when the sender has work
 	queueBytes  *semaphore.Weighted
+	largeBytes  *semaphore.Weighted
 	leaderKnown atomic.Bool
 
 	mu          sync.Mutex // guards the fields below, and every queued batch
@@ -85,6 +91,7 @@ func NewQueue(cfg Config) *Queue {
 		cfg:             cfg,
 		wake:            make(chan struct{}, 1),
 		queueBytes:      semaphore.NewWeighted(maxQueueBytes),
+		largeBytes:      semaphore.NewWeighted(maxLargeBytes),
 		nextSeq:         1,
 		failFastCancels: make(map[context.Context]context.CancelCauseFunc),
 	}
