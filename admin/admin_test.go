@@ -486,6 +486,8 @@ func TestTokenRoles(t *testing.T) {
 	as("writer-token-001").do("DELETE /v1/maps/products/entries/1", "", 204)
 	as("writer-token-001").do("POST /v1/verify", "", 403)
 	as("admin-token-0001").do("POST /v1/verify", "", 200)
+	as("writer-token-001").do("GET /v1/state-hash", "", 403)
+	as("admin-token-0001").do("GET /v1/state-hash", "", 200)
 
 	writeTokens(t, file, "read:reader-token-002\n")
 	imdgotest.Eventually(t, 10*time.Second, func() error {

@@ -60,7 +60,7 @@ type options struct {
 }
 
 // ReadOnly rejects every request that modifies the cache or the cluster with status 403. It also
-// rejects /v1/verify.
+// rejects /v1/verify and /v1/state-hash, which pause writes.
 func ReadOnly() Option { return func(o *options) { o.readOnly = true } }
 
 // HideValues withholds the values of entries from clients. Keys, sizes, versions and TTLs remain
@@ -76,7 +76,7 @@ func HideValues() Option { return func(o *options) { o.hideValues = true } }
 //   - metrics, which can only read /metrics;
 //   - read, which cannot modify anything, but sees all keys, and so the tokens of sessions;
 //   - write, which can also modify entries and invalidate tags;
-//   - admin, which can also manage maps and members.
+//   - admin, which can also manage maps and members, and hash the replicas.
 //
 // Changes to the file take effect within a second. While the file is unreadable, malformed, without
 // tokens or larger than 64 KiB, every request that needs a token fails with status 503, and the cache
