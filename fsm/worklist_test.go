@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -163,5 +164,36 @@ func TestIndexFreesMemoryAfterShrinking(t *testing.T) {
 	m.do(1000*hour, barrier()) // expires the operation results kept for deduplication
 	if left := live() - empty; left > full/20 {
 		t.Errorf("%d of %d bytes are still in use", left, full)
+	}
+}
+
+// The tracking entries are older than all others, and nobody reads them.
+func TestTrackingEntriesAreEvictedLastWhileTheyAreFew(t *testing.T) {
+	const capacity = 800 // in entries
+	for name, test := range map[string]struct {
+		entries          []int // of each invalidation map
+		minLeft, maxLeft int
+	}{
+		"a small map":             {[]int{90}, 90, 90},
+		"beside many tiny ones":   {[]int{90, 1, 1, 1, 1, 1, 1}, 96, 96},
+		"a large map":             {[]int{600}, capacity / 10, capacity / 8},
+		"many maps that are idle": {slices.Repeat([]int{90}, 8), capacity / 5, capacity / 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newReplica(t)
+			r.apply(0, &command.Decisions{Limit: command.Budget{Member: "n1", Bytes: capacity * store.Cost(4, 1)}})
+			for i, n := range test.entries {
+				r.do(0, fillTagged(command.Target{Name: fmt.Sprint(i), Type: command.InvalidationFlag}, n))
+			}
+			for i := range uint64(2 * capacity) {
+				write := put(sessions, fmt.Sprint(i), 1)
+				d := command.Decisions{Victims: command.Victims{MaxBytes: command.MaxVictims}}
+				r.Planner.AddVictims(&d.Victims, int64(len(write)))
+				r.apply(0, &d, batchOf(alice, i+1, i+1, 0, write))
+			}
+			if left := r.Account().Entries - r.Table(sessions.Name).Len(); left < test.minLeft || left > test.maxLeft {
+				t.Errorf("%d tracking entries are left, want %d to %d", left, test.minLeft, test.maxLeft)
+			}
+		})
 	}
 }
