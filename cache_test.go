@@ -647,3 +647,12 @@ func TestInvalidReadOptions(t *testing.T) {
 		t.Errorf("all options together: %v, %v", e.Value, err)
 	}
 }
+
+func TestHugeTTLExpiresInTheFuture(t *testing.T) {
+	m := open[string, int](t, singleNode(t), "m")
+	ok(t, m.Set(t.Context(), "k", 1, imdgo.TTL(math.MaxInt64)))
+	e, err := m.GetEntry(t.Context(), "k")
+	if err != nil || e.ExpiresAt.Before(time.Now().AddDate(200, 0, 0)) {
+		t.Errorf("ExpiresAt = %v, %v; want a time in more than 200 years", e.ExpiresAt, err)
+	}
+}

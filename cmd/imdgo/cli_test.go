@@ -256,7 +256,7 @@ func TestOnlyTerminalsGetEscapedData(t *testing.T) {
 func TestInspectionCommands(t *testing.T) {
 	testtier.Standard(t)
 	serve(t, newShop(t))
-	wantOutput(t, "status", exitOK, "healthy", "")
+	wantOutput(t, "status", exitOK, "ok       Healthy", "")
 	wantOutput(t, "members", exitOK, "leader", "")
 	wantOutput(t, "maps", exitOK, "(default)", "")
 	wantOutput(t, "events", exitOK, "leader_elected", "")

@@ -63,7 +63,7 @@ func (c *cli) status([]string) error {
 }
 
 func printSummary(to printer, s *openapi.Status, all memberList) {
-	health := map[string]string{"ok": "healthy", "warning": "warning", "critical": "SEVERE"}[s.Health]
+	health := map[string]string{"ok": "ok", "warning": "warning", "critical": "SEVERE"}[s.Health]
 	to.printf("%-8s %s\n", health, s.Headline)
 	if s.Advice != "" {
 		to.printf("         %s\n", s.Advice)
