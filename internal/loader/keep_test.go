@@ -1,7 +1,10 @@
 package loader_test
 
 import (
+	"context"
 	"fmt"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -129,4 +132,54 @@ func TestLostInvalidationEndsLocalValues(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Only a leader can free the expired entries, so there is no memory for copies of their values.
+func TestFullCacheWithoutALeaderRevalidatesExpiredEntries(t *testing.T) {
+	run(t, 2, func(f *fixture) {
+		const keys = 100
+		m, err := imdgo.OpenMap[int, string](f.nodes[0].Cache, "pages", imdgo.TTL(time.Minute))
+		f.must(err)
+		page := strings.Repeat("x", 16_000)
+		for key := range keys {
+			f.must(m.Set(bg, key, page))
+		}
+		f.cluster.Isolate(f.nodes[1].Name)
+		defer f.cluster.Heal()
+		for range 2 { // no value outlasts its TTL either
+			time.Sleep(time.Minute + 2*time.Second)
+			var queries atomic.Int64
+			for i := range 3 * keys {
+				_, err := m.GetOrLoad(bg, i%keys, func(context.Context, int) (string, error) {
+					queries.Add(1)
+					return page, nil
+				})
+				f.must(err)
+			}
+			f.equal("queries", queries.Load(), keys)
+			f.equal("entries that GetMany finds", len(m.GetMany(0, 1, keys-1)), 0)
+		}
+	}, imdgo.WithMemoryBytes(4<<20))
+}
+
+func TestRevalidationOfAnExpiredEntryExtendsNoTTL(t *testing.T) {
+	run(t, 2, func(f *fixture) {
+		short := f.replicated(0, "short", imdgo.TTL(10*time.Second))
+		long := f.replicated(0, "long", imdgo.TTL(time.Minute))
+		relaxed := f.replicated(0, "long", imdgo.TTL(time.Minute), imdgo.MaxStaleness(time.Hour))
+		f.must(short.Set(bg, 1, 100, imdgo.TTL(time.Second)))
+		f.must(long.Set(bg, 1, 100, imdgo.TTL(time.Second)))
+		f.cluster.Isolate(f.nodes[1].Name)
+		defer f.cluster.Heal()
+		time.Sleep(5 * time.Second)
+
+		db := newDatabase(0)
+		f.read(short, 1, db)
+		f.read(long, 1, db)
+		want := db.commit()
+		time.Sleep(10 * time.Second)
+		f.equal("after a short TTL", f.read(short, 1, db), want)
+		time.Sleep(50 * time.Second)
+		f.equal("through a handle with a long MaxStaleness", f.read(relaxed, 1, db), want)
+	})
 }
