@@ -125,9 +125,14 @@ type (
 	manyFunc = func(context.Context, []int) (map[int]int, error)
 )
 
+// loadingMap is a map of any kind.
+type loadingMap interface {
+	GetOrLoad(context.Context, int, loadFunc, ...imdgo.WriteOption) (int, error)
+}
+
 // anyMap is a replicated or a partitioned map.
 type anyMap interface {
-	GetOrLoad(context.Context, int, loadFunc, ...imdgo.WriteOption) (int, error)
+	loadingMap
 	GetOrLoadMany(context.Context, []int, manyFunc, ...imdgo.WriteOption) (map[int]int, error)
 	GetEntry(context.Context, int, ...imdgo.ReadOption) (imdgo.Entry[int], error)
 	Invalidate(context.Context, ...int) error
@@ -306,18 +311,18 @@ type call struct {
 }
 
 // start starts a call without a deadline, and returns when that has ended or blocks.
-func (f *fixture) start(m anyMap, key int, load loadFunc) *call {
+func (f *fixture) start(m loadingMap, key int, load loadFunc) *call {
 	return f.startWith(bg, m, key, load)
 }
 
 // startWithin is like start, for a call that has d until its deadline.
-func (f *fixture) startWithin(d time.Duration, m anyMap, key int, load loadFunc) *call {
+func (f *fixture) startWithin(d time.Duration, m loadingMap, key int, load loadFunc) *call {
 	ctx, cancel := context.WithTimeout(bg, d)
 	f.Cleanup(cancel)
 	return f.startWith(ctx, m, key, load)
 }
 
-func (f *fixture) startWith(ctx context.Context, m anyMap, key int, load loadFunc) *call {
+func (f *fixture) startWith(ctx context.Context, m loadingMap, key int, load loadFunc) *call {
 	c := &call{f: f, done: make(chan struct{})}
 	start := time.Now()
 	f.calls.Go(func() {

@@ -24,14 +24,15 @@ const (
 	averagedLoads = 8
 )
 
-// loadTimes is the moving average of the times of one map's loads on this node.
-type loadTimes struct{ count, average atomic.Int64 }
+// loadTimes holds the moving average and the maximum of the times of one map's loads on this node.
+type loadTimes struct{ count, average, longest atomic.Int64 }
 
 // add records a load. A lost update does no harm.
 func (t *loadTimes) add(took time.Duration) {
 	weight := min(t.count.Add(1), averagedLoads)
 	average := t.average.Load()
 	t.average.Store(average + (int64(took)-average)/weight)
+	t.longest.Store(max(t.longest.Load(), int64(took)))
 }
 
 func (t *loadTimes) areQuick() bool {

@@ -142,7 +142,7 @@ var loadSpecs = []spec{
 		}
 	}},
 	// A load requests its own key directly, through another key, or through a concurrent load.
-	{"the timeout breaks a cycle of loads", func(t *testing.T, s *fixture) {
+	{"a cycle of loads ends", func(t *testing.T, s *fixture) {
 		m, next := openOn[int](t, s, "n1"), map[string]string{"itself": "itself", "a": "b", "b": "c", "c": "a"}
 		var running atomic.Int32
 		var load func(ctx context.Context, key string) (int, error)
@@ -152,12 +152,16 @@ var loadSpecs = []spec{
 			time.Sleep(queryTime)
 			return m.GetOrLoad(ctx, next[key], load)
 		}
+		want := imdgo.ErrTimeout
+		if s.partitioned { // its nested calls wait for nothing, and reach the limit on nesting first
+			want = imdgo.ErrInvalid
+		}
 		for _, keys := range [][]string{{"itself", "a"}, {"a", "b", "c"}} {
 			var callers sync.WaitGroup
 			for _, key := range keys {
 				callers.Go(func() {
-					if _, err := m.GetOrLoad(ctx, key, load); !errors.Is(err, imdgo.ErrTimeout) {
-						t.Errorf("%s: got error %v, want a timeout", key, err)
+					if _, err := m.GetOrLoad(ctx, key, load); !errors.Is(err, want) {
+						t.Errorf("%s: got error %v, want %v", key, err, want)
 					}
 				})
 			}

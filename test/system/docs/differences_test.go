@@ -115,10 +115,12 @@ func TestValuesAndLimitsOfImdgo(t *testing.T) {
 		loaded, err := files.GetOrLoad(ctx, "large", load)
 		verify(t, "GetOrLoad returns a larger value", err == nil && len(loaded) == len(large) && files.Len() == 1)
 
-		slow := func(context.Context, string) ([]byte, error) { time.Sleep(11 * time.Second); return nil, nil }
+		slow := func(context.Context, string) ([]byte, error) { time.Sleep(6 * time.Minute); return nil, nil }
+		start := time.Now()
 		_, err = files.GetOrLoad(ctx, "slow", slow)
-		verify(t, "a load times out after 10 s", errors.Is(err, imdgo.ErrTimeout))
-		longer, cancel := context.WithTimeout(ctx, time.Minute)
+		verify(t, "a load times out after five minutes",
+			errors.Is(err, imdgo.ErrTimeout) && time.Since(start) == 5*time.Minute)
+		longer, cancel := context.WithTimeout(ctx, time.Hour)
 		defer cancel()
 		_, err = files.GetOrLoad(longer, "slower", slow)
 		verify(t, "a deadline gives a load more time", err == nil)
