@@ -180,3 +180,26 @@ func TestSessionsStayReadableWhileTheLeaderFails(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAMaxStalenessAboveTheDefaultAcceptsADeletedSession(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		n := c.Followers()[0]
+		writer := open[string, int](t, c.Leader().Cache, "m", imdgo.OnlyCopy())
+		plain := open[string, int](t, n.Cache, "m", imdgo.OnlyCopy())
+		for bound, want := range map[time.Duration]error{3: imdgo.ErrStale, 5: imdgo.ErrStale, 6: nil} {
+			option := imdgo.MaxStaleness(bound * time.Second)
+			bounded := open[string, int](t, n.Cache, "m", imdgo.OnlyCopy(), option)
+			ok(t, plain.Set(ctx, "k", 1))
+			c.Isolate(n.Name)
+			ok(t, writer.Delete(ctx, "k"))
+			_, err := bounded.GetEntry(ctxWithin(100*time.Millisecond), "k")
+			wantErr(t, err, want)
+			_, err = plain.GetEntry(ctxWithin(100*time.Millisecond), "k", option)
+			wantErr(t, err, want)
+			c.Heal()
+			c.WaitReady()
+		}
+	})
+}

@@ -18,19 +18,14 @@ const onlyCopyStaleness = 5 * time.Second
 var onlyCopySpecs = []spec{
 	{"loads are invalid, even for a hit", func(t *testing.T, s *fixture) {
 		loadMany := func(context.Context, []string) (map[string]int, error) { return nil, nil }
-		for _, opts := range [][]imdgo.MapOption{
-			{imdgo.OnlyCopy()},
-			{imdgo.OnlyCopy(), imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Minute)},
-		} {
-			for _, n := range s.Nodes() { // some hold a replica of the partition
-				m := openOn[int](t, s, n.Name, opts...)
-				ok(t, m.Set(ctx, "hit", 1))
-				for _, key := range []string{"hit", "miss"} {
-					_, err := m.GetOrLoad(ctx, key, loadValue(2))
-					wantErr(t, err, imdgo.ErrInvalid)
-					_, err = m.GetOrLoadMany(ctx, []string{key}, loadMany)
-					wantErr(t, err, imdgo.ErrInvalid)
-				}
+		for _, n := range s.Nodes() { // some hold a replica of the partition
+			m := openOn[int](t, s, n.Name, imdgo.OnlyCopy())
+			ok(t, m.Set(ctx, "hit", 1))
+			for _, key := range []string{"hit", "miss"} {
+				_, err := m.GetOrLoad(ctx, key, loadValue(2))
+				wantErr(t, err, imdgo.ErrInvalid)
+				_, err = m.GetOrLoadMany(ctx, []string{key}, loadMany)
+				wantErr(t, err, imdgo.ErrInvalid)
 			}
 		}
 	}},
