@@ -110,6 +110,8 @@ type Call struct {
 	Canceled bool   // the call's context is already canceled
 	Abort    bool   // Update's callback returns an error, so the call only reads
 	Member   string // address of the member that Transfer makes the leader
+	// NoDeadline means that the context has no deadline. It is canceled after Timeout, which no checker excuses.
+	NoDeadline bool
 	// ClientMode means that a client on the node's host makes the removal or the commit, instead of the node. It shares
 	// the node's links and clock, and dies with it.
 	ClientMode bool
@@ -244,9 +246,22 @@ type Caller struct {
 // NewCaller returns a Caller for cache.
 func NewCaller(cache *imdgo.Cache) *Caller { return &Caller{cache: cache} }
 
+// context returns the context of the call.
+func (req *Call) context() (context.Context, context.CancelFunc) {
+	if !req.NoDeadline {
+		return context.WithTimeout(context.Background(), req.Timeout)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	timer := time.AfterFunc(req.Timeout, cancel)
+	return ctx, func() {
+		timer.Stop()
+		cancel()
+	}
+}
+
 // Do performs req, and classifies any error as an [Outcome].
 func (c *Caller) Do(req *Call) (res Result) {
-	ctx, cancel := context.WithTimeout(context.Background(), req.Timeout)
+	ctx, cancel := req.context()
 	defer cancel()
 	if req.Canceled {
 		cancel()

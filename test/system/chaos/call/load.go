@@ -19,6 +19,9 @@ import (
 // at which its row was last changed.
 func DatabaseVersion() int64 { return time.Now().UnixNano() }
 
+// CacheTimeout is the default of WithTimeout, which all nodes use.
+const CacheTimeout = 10 * time.Second
+
 // Query is one run of a load function. Queries are reported separately from calls, because refreshes, and
 // loads that outlive their callers, belong to no call.
 type Query struct {
@@ -160,6 +163,9 @@ func getOrLoad(ctx context.Context, m loadingMap, req *Call, load loadManyFunc) 
 // build is the load function of req.
 func (c *Caller) build(ctx context.Context, req *Call, keys []string) (map[string]Value, error) {
 	q := Query{Map: req.Map, Keys: slices.Clone(keys), Version: DatabaseVersion(), Timeout: req.Timeout}
+	if req.NoDeadline {
+		q.Timeout = CacheTimeout // it paces the nested calls
+	}
 	if !NestsInCache(req.Map) {
 		q.Delay = req.Delay
 	}

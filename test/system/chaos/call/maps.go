@@ -1,6 +1,7 @@
 package call
 
 import (
+	"slices"
 	"strings"
 	"time"
 
@@ -176,15 +177,10 @@ func baseOptions(name string) []imdgo.MapOption {
 // invalidationMapOptions is baseOptions for an invalidation map. Only FewRows evicts values, because an eviction would
 // mask a lost invalidation.
 func invalidationMapOptions(name string) []imdgo.MapOption {
-	switch name {
-	case FewRows, Lasting + FewRows:
+	if strings.HasSuffix(name, FewRows) {
 		return []imdgo.MapOption{imdgo.MaxEntries(maxFewRows)}
-	case BoundedRows:
-		return []imdgo.MapOption{imdgo.MaxStaleness(MaxStaleness)}
-	case Lasting + BoundedRows:
-		return []imdgo.MapOption{imdgo.MaxStaleness(LongMaxStaleness)}
 	}
-	return nil
+	return slices.DeleteFunc(baseOptions(name), func(o imdgo.MapOption) bool { return o == imdgo.NoEviction })
 }
 
 // open returns a replicated or partitioned map with values of type V. M is an interface that both implement.

@@ -95,7 +95,8 @@ func (w *freshness) maps(c *Client) []string {
 // lastingInvalidationMaps is [freshness.maps] for a run with invalidation maps.
 func lastingInvalidationMaps(clearedRows string, hasPartitions, hasSlowMaps bool) []string {
 	prefix := call.Lasting
-	names := []string{prefix + call.Rows, call.Tagged + prefix + call.Rows, clearedRows, prefix + call.FewRows}
+	names := []string{prefix + call.Rows, call.Tagged + prefix + call.Rows, clearedRows, prefix + call.FewRows,
+		prefix + call.RefreshedRows}
 	if !hasSlowMaps {
 		return withPrefix(call.Invalidation, names)
 	}

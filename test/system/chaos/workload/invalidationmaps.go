@@ -10,7 +10,7 @@ import "github.com/inelpandzic/imdgo/test/system/chaos/call"
 func (c *Client) usesInvalidationMaps() bool { return c.recorder.run.Seed%100/25 == 2 }
 
 // invalidationRowMaps replaces rowMaps in those runs, with the prefix [call.Invalidation].
-var invalidationRowMaps = []string{call.Rows, call.BoundedRows, call.FewRows, call.Pages}
+var invalidationRowMaps = []string{call.Rows, call.BoundedRows, call.RefreshedRows, call.FewRows, call.Pages}
 
 // mixedPageMaps returns the maps of pages for which either the page or its row is in an invalidation map, but not
 // both. prefix is empty, or [call.Lasting].

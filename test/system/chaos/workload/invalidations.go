@@ -26,6 +26,10 @@ const (
 	maxQueryTime = 30 * time.Millisecond
 	// hungTimeout is the longest timeout of a call whose query hangs.
 	hungTimeout = 100 * time.Millisecond
+	// slowQueryTime is the duration of a query that works, but outlasts the cache's timeout.
+	slowQueryTime = CacheTimeout + 2*time.Second
+	// maxWaitWithoutDeadline is the time within which a load without a deadline must succeed, whatever the faults.
+	maxWaitWithoutDeadline = time.Minute
 	// maxPendingTime is how long invalidations may stay pending once all nodes are ready.
 	maxPendingTime = 30 * time.Second
 	// maxPropagation is how long other nodes may serve a value after its removal, in a healthy cluster.
@@ -40,7 +44,8 @@ var (
 // Clients implements [Workload].
 func (w *invalidations) Clients() []func(*Client) {
 	prime := func(c *Client) { c.keepPriming(w.maps(c)) }
-	return []func(*Client){w.commit, w.commit, w.load, w.load, w.loadHotKey, w.loadHungKey, w.scan, prime}
+	return []func(*Client){w.commit, w.commit, w.load, w.load, w.loadHotKey, w.loadHungKey, w.scan, prime,
+		w.loadSlowKey}
 }
 
 // maps returns the names of the maps in use. A tag applies to all kinds of maps, so a tagged run with partitions or
@@ -166,6 +171,9 @@ func (w *invalidations) load(c *Client) {
 		} else if c.IntN(8) == 0 { // a release without TagsFunc must keep the tags
 			req.Kind = call.Rewrite
 			req.Timeout = minTimeout
+		} else if c.IntN(4) == 0 {
+			req.NoDeadline = true
+			req.Timeout = maxWaitWithoutDeadline
 		}
 		c.Do(node, req)
 	}
@@ -205,6 +213,27 @@ func (w *invalidations) loadHungKey(c *Client) {
 			req.Keys = append(req.Keys[:1:1], w.keys()[0])
 		}
 		c.DoOnAny(req)
+	}
+}
+
+// loadSlowKey requests a key with a slow query, in overlapping calls without a deadline. Its first load may hang.
+func (w *invalidations) loadSlowKey(c *Client) {
+	for n := 0; c.recorder.run.InProcess && c.pause(c.upTo(2*time.Second)); n++ {
+		node := c.AnyNode()
+		req := w.anyRow(c, call.Load)
+		req.Keys = []string{fmt.Sprint("slow ", n)}
+		if c.IntN(2) == 0 {
+			c.Do(node, call.Call{Kind: call.Load, Map: req.Map, Keys: req.Keys, Delay: time.Hour, Timeout: hungTimeout})
+		}
+		req.Delay = slowQueryTime
+		req.NoDeadline = true
+		req.Timeout = maxWaitWithoutDeadline
+		var callers sync.WaitGroup
+		for _, node := range []string{node, node, node, c.AnyNode()} {
+			callers.Go(func() { c.Do(node, req) })
+			time.Sleep(c.upTo(time.Second))
+		}
+		callers.Wait()
 	}
 }
 

@@ -117,6 +117,9 @@ func (e *Event) String() string {
 	if e.Call.Kind == call.Load || e.Call.Kind == call.LoadMany {
 		fmt.Fprintf(&b, " in %s, query of %v, timeout %v", e.Call.Map, e.Call.Delay, e.Call.Timeout)
 	}
+	if e.Call.NoDeadline {
+		b.WriteString(" but no deadline")
+	}
 	if (isInvalidation(e) || isClientRemoval(e)) && e.Call.Map != "" {
 		fmt.Fprintf(&b, " in %s", e.Call.Map)
 	}
@@ -354,7 +357,7 @@ func (c *Client) onAll(f func(node string)) {
 }
 
 // CacheTimeout is the default of WithTimeout, which all nodes use.
-const CacheTimeout = 10 * time.Second
+const CacheTimeout = call.CacheTimeout
 
 // finalTimeout is the timeout of the final calls, which run once all nodes are ready, and must succeed. No other call
 // uses it, so checkers recognize those calls by it.
