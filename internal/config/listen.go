@@ -68,7 +68,9 @@ func Listen(c *Config) (node.Config, error) {
 func (c *Config) explainListenError(err error) error {
 	switch {
 	case transport.IsAddrInUse(err):
-		return fmt.Errorf("%w; a command or a job that only invalidates entries needs no port: use WithClientMode", err)
+		return fmt.Errorf("%w; a command or a job that only invalidates entries needs no port: use WithClientMode; "+
+			`a new process beside an old one needs a second port: see "Processes that overlap on a host" in `+
+			"docs/operating.md", err)
 	case c.Advertise != "" && c.Bind == "":
 		return fmt.Errorf("%w; behind NAT, set WithBindAddr to a local address in addition to WithAdvertiseAddr", err)
 	}

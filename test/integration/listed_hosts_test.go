@@ -297,3 +297,33 @@ func TestNewWarnsOnlyOfAMinimumThatDataDirectoriesOverride(t *testing.T) {
 		})
 	}
 }
+
+// The recipe of docs/operating.md.
+func TestProcessesOverlapOnHostsWithTwoPorts(t *testing.T) {
+	t.Parallel()
+	testtier.Standard(t)
+	synctest.Test(t, func(t *testing.T) {
+		network := imdgotest.NewNet()
+		t.Cleanup(func() { ok(t, network.Close()) })
+		start := func(host string) *imdgo.Cache {
+			return newSingleNode(t, imdgo.WithMembers("a:6701,a:6702,b:6701,b:6702,c:6701,c:6702"),
+				imdgo.WithMinInstances(3), imdgo.WithNetwork(network.Node(host[:1])), imdgo.WithBindAddr(host))
+		}
+		old := []*imdgo.Cache{start("a:6701"), start("b:6701"), start("c:6701")}
+		ok(t, old[0].WaitReady(ctxWithin(10*time.Second)))
+		ok(t, old[0].Set("session", 1))
+		var current []*imdgo.Cache
+		for i, addr := range []string{"a:6702", "b:6702", "c:6702"} {
+			current = append(current, start(addr))
+			ok(t, current[i].WaitReady(ctx))
+			ok(t, old[i].Set("last request", i))
+			ok(t, old[i].Close())
+		}
+		for i, missing := range []int{0, 1} {
+			time.Sleep(70 * time.Second)
+			wantResults(t, result(current[2].Get("session")), "1 true",
+				result(len(problemsNamed(current[2], "members_missing"))), result(missing))
+			ok(t, current[i].Close())
+		}
+	})
+}
