@@ -188,3 +188,22 @@ func TestLikelyMistakesInOptionsAreLogged(t *testing.T) {
 		}
 	})
 }
+
+func TestFullMapIsLoggedOncePerMinute(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var output lockedBuffer
+		c := newSingleNode(t, imdgo.WithLogger(slog.New(slog.NewTextHandler(&output, nil))))
+		sessions := open[string, int](t, c, "sessions", imdgo.OnlyCopy(), imdgo.MaxEntries(1))
+		ok(t, sessions.Set(ctx, "ada", 1))
+		for range 9 {
+			err := sessions.Set(ctx, "bob", 1)
+			wantErr(t, err, imdgo.ErrFull)
+			wantErrText(t, err, "MaxEntries")
+			time.Sleep(10 * time.Second)
+		}
+		if n := output.count("event=writes_rejected map=sessions"); n != 2 {
+			t.Errorf("got %d warnings in 90 s, want 2:\n%s", n, &output)
+		}
+	})
+}
