@@ -314,6 +314,16 @@ func ExampleCache_Close_server() {
 	}
 	defer cache.Close()
 
+	wait, cancelWait := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancelWait()
+	err = cache.WaitReady(wait)
+	if errors.Is(err, imdgo.ErrNoLeader) {
+		log.Print(err) // serve anyway: without a cluster, GetOrLoad works as a local cache
+	} else if err != nil {
+		log.Print("not serving: ", err)
+		return
+	}
+
 	server := &http.Server{Addr: ":8080"}
 	go func() {
 		log.Print(server.ListenAndServe())

@@ -617,3 +617,22 @@ func TestCacheThatNoNodeCanJoinNeverChecksIn(t *testing.T) {
 		db.wantQueries(t, 1)
 	})
 }
+
+// A statement that waits for a row lock commits after its sender has died. A reload before that must end no doubt.
+func TestCommitAfterTheWritersDeath(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		prices := open[string, int](t, c.Leader().Cache, "prices")
+		readFor := func(d time.Duration, row int) (last string) {
+			for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
+				last = result(prices.GetOrLoad(ctx, "tea", loadValue(row)))
+			}
+			return last
+		}
+		readFor(time.Minute, 3)
+		c.Restart(c.Followers()[0].Name)
+		readFor(10*time.Second, 3)
+		wantResults(t, readFor(time.Minute, 4), "4 <nil>")
+	})
+}

@@ -1,0 +1,48 @@
+package docs
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/alexedwards/scs/v2"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/contrib/sessionstore"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	guide "github.com/inelpandzic/imdgo/test/system/docs/scs/before"
+)
+
+func TestCrawlerDoesNotStopLogins(t *testing.T) {
+	manager := scs.New() // outside the bubble, because it starts a goroutine that never ends
+	synctest.Test(t, func(t *testing.T) {
+		cluster := imdgotest.NewCluster(t, 1)
+		cache := cluster.Leader().Cache
+		store := must(sessionstore.New(cache, "sessions", imdgo.MaxEntries(200)))
+		manager.Store = store
+		visitors := must(guide.NewVisitors(cache, manager))
+		request := func(ip, token string, logsIn bool) string {
+			session := must(manager.Load(ctx, token))
+			if !must(visitors.Admit(session, ip)) {
+				return ""
+			}
+			manager.Put(session, "csrf", "4711")
+			if logsIn {
+				check(manager.RenewToken(session))
+			}
+			token, _, err := manager.Commit(session)
+			check(err)
+			return token
+		}
+		for range 500 {
+			request("crawler", "", false)
+		}
+		token := request("ada", request("ada", "", false), true)
+		request("ada", token, false)
+
+		cluster.Advance(11 * time.Minute)
+		left := must(store.AllCtx(ctx))
+		want(t, "sessions", len(left), 1)
+		want(t, "Ada is logged in", left[token] != nil, true)
+	})
+}
