@@ -24,6 +24,10 @@ func fillTagged(m command.Target, n int, tags ...string) op {
 	return dst
 }
 
+func declareMaxEntries(m command.Target, n uint64) op {
+	return command.AppendDeclare(nil, timeout, m, []command.Option{{Field: command.FieldEntries, Value: n}})
+}
+
 // doLazily applies operations as if their log entry had already removed maxTagRemovals entries.
 func (r *replica) doLazily(ops ...op) []command.Result {
 	r.t.Helper()
@@ -183,7 +187,7 @@ func TestDeadEntriesMakeRoomForWrites(t *testing.T) {
 			r.apply(0, &command.Decisions{Limit: budget})
 		}, 10, 10},
 		"MaxEntries": {func(r *replica) {
-			r.do(0, command.AppendDeclare(nil, timeout, locks, []command.Option{{Field: command.FieldEntries, Value: 10}}))
+			r.do(0, declareMaxEntries(locks, 10))
 		}, 10, 10},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -196,6 +200,19 @@ func TestDeadEntriesMakeRoomForWrites(t *testing.T) {
 			r.expectCounts(locks, 1, test.locks)
 		})
 	}
+}
+
+func TestWriteToAMapFarAboveItsLimitSweepsInSteps(t *testing.T) {
+	const entries = maxTagRemovals + 500
+	r, locks := newReplica(t), mapNamed("locks")
+	r.do(0, declarePolicy(locks.Name, command.NoEviction), fillTagged(locks, entries, "x"), declareMaxEntries(locks, 10))
+	r.doLazily(deleteTagged("x"))
+	results := r.do(0, put(locks, "a", 1), put(locks, "b", 1))
+	if left := r.Table(locks.Name).Len(); left < 490 || results[0].Code != command.Retry {
+		t.Errorf("%d of %d entries are left, and the results are %v; want about 500, and Retry", left, entries, results)
+	}
+	r.do(0, put(locks, "a", 1))
+	r.expectCounts(locks, 1, 10)
 }
 
 func TestWatchersRereadOnceAfterATombstone(t *testing.T) {

@@ -16,8 +16,8 @@ type Decisions struct {
 	// Zero means [protocol.First].
 	ProtocolVersion uint8
 	// Expire is the number of expired cache entries that replicas remove, earliest first. They may remove a
-	// few more, because all cache entries of one SetMany are removed together. Those that have not expired
-	// at the log entry's timestamp are kept. A cache entry with many tags counts as several.
+	// few more, because all cache entries of one SetMany are removed together. If fewer have expired at the
+	// log entry's timestamp, the entries behind tombstones follow. A cache entry with many tags counts as several.
 	Expire int
 	// FirstVersion, if not zero, is a lower bound for the versions of all later writes. A new cluster sets
 	// it in its first log entry, so that it reuses no version of a previous cluster.
