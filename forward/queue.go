@@ -66,6 +66,7 @@ type Queue struct {
 	wake        chan struct{} // signaled when the sender has work
 	queueBytes  *semaphore.Weighted
 	largeBytes  *semaphore.Weighted
+	numBlocked  atomic.Int64 // the calls that wait for either
 	leaderKnown atomic.Bool
 
 	mu          sync.Mutex // guards the fields below, and every queued batch
@@ -248,7 +249,7 @@ func (q *Queue) Waiting() (n int) {
 	for _, b := range q.batches {
 		n += b.waiters
 	}
-	return n
+	return n + int(q.numBlocked.Load())
 }
 
 // firstPending returns the lowest sequence number that a caller may still be waiting for.

@@ -55,6 +55,9 @@ func TestLargeOperationsWaitBeforeTheyAreEncoded(t *testing.T) {
 			start(t.Context(), large, errs.ErrClosed)
 		}
 		wantEncoded("a burst", maxInFlight)
+		if n := b.Waiting(); n != maxInFlight+2 {
+			t.Errorf("Waiting() = %d, want all %d calls", n, maxInFlight+2)
+		}
 		start(t.Context(), minLargeBytes-1, errs.ErrClosed)
 		start(WithOptional(t.Context(), true), large, errs.ErrClosed)
 		wantEncoded("a small and an optional one", 2)

@@ -105,13 +105,13 @@ type State interface {
 	Budget() command.Budget
 	// Clock returns the timestamp of the last applied log entry.
 	Clock() int64
-	// Due reports whether expired cache entries should be removed at cluster time now.
+	// Due reports whether expired cache entries, or those behind tombstones, should be removed at cluster time now.
 	Due(now int64) bool
 	// AddVictims adds to v the eviction candidates for a batch of the given size.
 	AddVictims(v *command.Victims, bytes int64)
 	// HasExpiringEntries reports whether any cache entry has an expiry.
 	HasExpiringEntries() bool
-	// NextDue returns the earliest time at which Due can be true, or false if no cache entry has an expiry.
+	// NextDue returns the earliest time at which Due can be true, or false if there is none.
 	NextDue() (at int64, ok bool)
 	// RebuildingIndex reports whether any map's key index is being rebuilt.
 	RebuildingIndex() bool
