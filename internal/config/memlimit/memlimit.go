@@ -93,7 +93,7 @@ func (s Sources) Read() (Limit, error) {
 // GC holds the settings and the state of the garbage collector.
 type GC struct {
 	Percent     int64 // GOGC; math.MaxInt64 if it is off
-	MemLimit    int64 // the soft limit in bytes; math.MaxInt64 if there is none
+	MemLimit    int64 // the soft limit in bytes, before any automatic raise; math.MaxInt64 if there is none
 	IsAutomatic bool  // MemLimit is not the program's choice; see [SetSoftLimit]
 	Live        int64 // the live heap at the last collection, in bytes
 }
@@ -155,8 +155,8 @@ func (gc GC) Warning(budget int64, process Limit) string {
 			gc.MemLimit>>20, process)
 	}
 	if gc.Live > gc.MemLimit/4*3 { // the collector then runs over three times as often as at GOGC=100
-		return fmt.Sprintf("the service and the cache keep %d MiB alive under a soft limit of %d MiB, so the garbage "+
-			"collector runs often: lower the budget, or add memory", gc.Live>>20, gc.MemLimit>>20)
+		return fmt.Sprintf("the service and the cache keep %d MiB alive, of the %d MiB that they should use, so the "+
+			"garbage collector runs often: lower the budget, or add memory", gc.Live>>20, gc.MemLimit>>20)
 	}
 	return ""
 }

@@ -119,7 +119,7 @@ func TestWarningIfLiveHeapDoesNotFit(t *testing.T) {
 		{"live heap at three quarters of the soft limit",
 			memlimit.GC{Percent: 100, MemLimit: 4 * live, Live: 3 * live}, 5 * live, ""},
 		{"live heap above that", memlimit.GC{Percent: 100, MemLimit: 4 * live, Live: 3*live + 1}, 5 * live,
-			"keep 3000 MiB alive under a soft limit of 4000 MiB"},
+			"keep 3000 MiB alive, of the 4000 MiB"},
 		{"GOGC off, with GOMEMLIMIT", memlimit.GC{Percent: none, MemLimit: live}, memlimit.Required(live), ""},
 		{"GOGC off, without GOMEMLIMIT", memlimit.GC{Percent: none, MemLimit: none}, 100 * live, "GOGC is off"},
 		{"budget is all memory", memlimit.GC{Percent: 100, MemLimit: none}, live, "the budget needs"},
