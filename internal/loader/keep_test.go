@@ -183,3 +183,17 @@ func TestRevalidationOfAnExpiredEntryExtendsNoTTL(t *testing.T) {
 		f.equal("through a handle with a long MaxStaleness", f.read(relaxed, 1, db), want)
 	})
 }
+
+func TestRevalidatedExpiredEntryIsStillRefreshed(t *testing.T) {
+	run(t, 2, func(f *fixture) {
+		m, db := f.replicated(0, "m", imdgo.TTL(time.Minute), imdgo.RefreshAfter(5*time.Second)), newDatabase(0)
+		f.must(m.Set(bg, 0, 100))
+		f.cluster.Isolate(f.nodes[1].Name)
+		defer f.cluster.Heal()
+		time.Sleep(70 * time.Second)
+		f.read(m, 0, db)
+		want := db.commit()
+		f.readFor(7*time.Second, 1, db, m)
+		f.equal("value", f.read(m, 0, db), want)
+	})
+}

@@ -24,15 +24,25 @@ const (
 	averagedLoads = 8
 )
 
-// loadTimes holds the moving average and the maximum of the times of one map's loads on this node.
-type loadTimes struct{ count, average, longest atomic.Int64 }
+// loadTimes holds the moving average and the recent maximum of the times of one map's loads on this node.
+type loadTimes struct {
+	count, average atomic.Int64
+	longest        atomic.Int64
+	longestAt      atomic.Int64 // in seconds of Unix time
+}
 
 // add records a load. A lost update does no harm.
-func (t *loadTimes) add(took time.Duration) {
+func (t *loadTimes) add(start, end time.Time) {
+	took := end.Sub(start)
 	weight := min(t.count.Add(1), averagedLoads)
 	average := t.average.Load()
 	t.average.Store(average + (int64(took)-average)/weight)
-	t.longest.Store(max(t.longest.Load(), int64(took)))
+
+	isOutdated := end.Sub(time.Unix(t.longestAt.Load(), 0)) > maxLoadTime
+	if isOutdated || int64(took) > t.longest.Load() {
+		t.longest.Store(int64(took))
+		t.longestAt.Store(end.Unix())
+	}
 }
 
 func (t *loadTimes) areQuick() bool {

@@ -21,7 +21,7 @@ import (
 //	retries          ├────┼─────────┼───────────────────┼───────▶
 //	            0    5    10        20                  40 s
 //
-// A key thus takes at most two connections, and in the end a retry gets enough time for a slow query too.
+// An unchanged key thus takes two connections, and in the end a retry gets enough time for a slow query too.
 
 // maxLoadTime is how long a call without a deadline waits. It only ends a query that hangs, or a cycle of loads.
 const maxLoadTime = 5 * time.Minute
@@ -79,10 +79,23 @@ func (w *waiter) cancelRetries() {
 // lacksDeadline reports whether f runs for a caller without a deadline.
 func (f *fetch) lacksDeadline() bool { return !f.isRefresh() && !f.owner.hasDeadline }
 
+// isStillNeeded reports whether a first load whose own caller has left must keep running, because others without a
+// deadline wait for it. Nested calls do not count, or a cycle of loads could keep itself alive.
+func (f *fetch) isStillNeeded() bool {
+	if f.isFinished || time.Since(f.loadStart) >= maxLoadTime {
+		return false
+	}
+	waitsLong := func(w *waiter) bool { return !w.request.hasDeadline && !w.request.isNested }
+	return slices.ContainsFunc(f.flights, func(fl *flight) bool {
+		isUseful := fl.isLoading() && !fl.hasEnded && !fl.hasOldValue()
+		return isUseful && slices.ContainsFunc(f.group.keys[f.key(fl.Key)].waiters, waitsLong)
+	})
+}
+
 // timeWithoutOwner returns how long after its start a load may run if its caller has left.
 //
 // That is normally the cache's timeout. But with RefreshAfter, the callers of a slow reload all leave with the old
-// value, so it would never finish. It gets twice the time of the map's longest load, even of one that was canceled.
+// value, so it would never finish. It gets twice the time of the map's longest recent load, even a canceled one.
 func (f *fetch) timeWithoutOwner() time.Duration {
 	timeout := f.Store.Config.Timeout
 	if !slices.ContainsFunc(f.flights, (*flight).hasOldValue) {

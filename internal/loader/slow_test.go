@@ -33,6 +33,28 @@ func TestCallersWithoutADeadlineGetTheValueOfASlowLoad(t *testing.T) {
 	}
 }
 
+func TestSlowLoadOutlivesItsCallerWhileOthersWait(t *testing.T) {
+	run(t, 1, func(f *fixture) {
+		m := f.open()[0]
+		for key, othersLeave := range []bool{false, true} {
+			db := newDatabase(4 * timeout)
+			all, cancelAll := context.WithCancel(bg)
+			first, cancelFirst := context.WithCancel(all)
+			f.startWith(first, m, key, db.load)
+			other := f.startWith(all, m, key, returning(1, time.Hour))
+			time.Sleep(2 * timeout)
+			cancelFirst()
+			time.Sleep(timeout)
+			if !othersLeave {
+				other.want(100).after(4*timeout, 0)
+			}
+			cancelAll()
+			time.Sleep(2 * time.Second)
+			f.equal("the query was canceled", db.canceled.Load() == 1, othersLeave)
+		}
+	})
+}
+
 func TestSlowNestedLoadRunsOnce(t *testing.T) {
 	run(t, 1, func(f *fixture) {
 		pages, rows, db := f.replicated(0, "pages"), f.replicated(0, "rows"), newDatabase(3*timeout)
