@@ -92,8 +92,8 @@ func (m *PartitionedMap[K, V]) All(ctx context.Context) iter.Seq2[Item[K, V], er
 	return items(&m.typed, m.kv.All(guard.Context(ctx)))
 }
 
-// Len returns the number of entries, by querying one replica of each partition. An expired entry is
-// counted until it is removed, which takes about a second.
+// Len returns the number of entries, by querying one replica of each partition. Like [Map.Len], it counts
+// expired and invalidated entries until they are freed.
 func (m *PartitionedMap[K, V]) Len(ctx context.Context) (n int, err error) {
 	return m.kv.Len(guard.Context(ctx))
 }

@@ -51,7 +51,7 @@ func OpenPartitioned(s *Store, name string, schema Schema, opts MapOptions) (*Pa
 func (m *Partitioned) TTL(ctx context.Context, key Key) (left time.Duration, err error) {
 	const op = "reading a TTL"
 	defer errs.Catch(m.Store.Fail, &err)
-	if err := m.awaitContact(ctx); err != nil {
+	if err := m.awaitContact(ctx, &ReadOptions{}); err != nil {
 		return 0, m.Wrap(op, err)
 	}
 	h, err := m.read(ctx, key, ReadOptions{})

@@ -196,7 +196,7 @@ func (m *Map) readPartitions(ctx context.Context, count int, reads []partition.K
 // for keys[i]. Missing and unreadable entries are not errors. If some requests fail, it still decodes the
 // other responses.
 func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit) error) error {
-	if err := m.awaitContact(ctx); err != nil {
+	if err := m.awaitContact(ctx, &ReadOptions{}); err != nil {
 		return err
 	}
 	shards, err := m.Shards(ctx)
