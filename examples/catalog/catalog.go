@@ -40,6 +40,8 @@ func (c *catalog) get(ctx context.Context, id string) (Product, error) {
 
 func (c *catalog) load(ctx context.Context, id string) (Product, error) {
 	log.Printf("loading %q from the database", id)
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second) // or a dead connection blocks the callers for minutes
+	defer cancel()
 	const query = `SELECT name, cents, revision FROM products WHERE id = $1`
 	var p Product
 	err := c.db.QueryRowContext(ctx, query, id).Scan(&p.Name, &p.Cents, &p.Revision)

@@ -18,7 +18,12 @@ const (
 func newHandler(cache *imdgo.Cache, c *catalog) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /products/{id}", func(w http.ResponseWriter, r *http.Request) {
-		p, err := c.get(r.Context(), r.PathValue("id"))
+		id := r.PathValue("id")
+		if len(id) > maxIDBytes {
+			respond(w, Product{}, imdgo.ErrNotFound)
+			return
+		}
+		p, err := c.get(r.Context(), id)
 		respond(w, p, err)
 	})
 	mux.HandleFunc("PUT /products/{id}", func(w http.ResponseWriter, r *http.Request) {
@@ -44,7 +49,7 @@ func newHandler(cache *imdgo.Cache, c *catalog) http.Handler {
 
 func respond(w http.ResponseWriter, p Product, err error) {
 	switch {
-	case errors.Is(err, imdgo.ErrNotFound), errors.Is(err, imdgo.ErrTooLarge):
+	case errors.Is(err, imdgo.ErrNotFound):
 		http.Error(w, "no such product", http.StatusNotFound)
 	case err != nil:
 		log.Print(err)

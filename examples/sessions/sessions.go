@@ -14,6 +14,9 @@ const (
 	lifetime = 30 * time.Minute
 	// maxBytes limits the sessions of the whole cluster. Beyond it, logins fail with imdgo.ErrFull.
 	maxBytes = 1 << 30
+	// maxNameBytes and maxItems limit one session, so that a few cannot fill the map.
+	maxNameBytes = 64
+	maxItems     = 100
 )
 
 // Session is the state of a logged-in user. The cache encodes only exported fields.
@@ -23,8 +26,10 @@ type Session struct {
 	Cart  []string  `json:"cart"`
 }
 
-// errLoggedOut is returned if a token has no session.
-var errLoggedOut = errors.New("log in first")
+var (
+	errLoggedOut = errors.New("log in first")
+	errTooLarge  = errors.New("the name is too long, or the cart is full")
+)
 
 // sessions is a session store shared by all instances. Each instance holds some of the sessions, and can
 // read all of them.
@@ -41,8 +46,12 @@ func newSessions(cache *imdgo.Cache) (*sessions, error) {
 	return &sessions{byToken}, err
 }
 
-// logIn starts a session, and returns the token for the browser's cookie.
+// logIn starts a session, and returns the token for the browser's cookie. A real service checks the user's
+// password first, and limits the rate of logins.
 func (s *sessions) logIn(ctx context.Context, user string) (token string, err error) {
+	if len(user) > maxNameBytes {
+		return "", errTooLarge
+	}
 	token = rand.Text()
 	return token, s.byToken.Set(ctx, token, Session{User: user, Since: time.Now()})
 }
@@ -62,6 +71,9 @@ func (s *sessions) buy(ctx context.Context, token, item string) (Session, error)
 	return s.byToken.Update(ctx, token, func(session Session, found bool) (Session, error) {
 		if !found {
 			return session, errLoggedOut
+		}
+		if len(item) > maxNameBytes || len(session.Cart) >= maxItems {
+			return session, errTooLarge
 		}
 		session.Cart = append(session.Cart, item)
 		return session, nil

@@ -128,7 +128,9 @@ func TestHTTP(t *testing.T) {
 	}{
 		{"GET", "/startupz", 200, "ok"},
 		{"GET", "/cart", 401, "log in first"},
+		{"POST", "/login/" + strings.Repeat("a", maxNameBytes+1), 400, "too long"},
 		{"POST", "/login/ada", 200, "welcome"},
+		{"POST", "/cart/" + strings.Repeat("a", maxNameBytes+1), 400, "too long"},
 		{"POST", "/cart/tea", 200, `"cart":["tea"]`},
 		{"POST", "/cart/milk", 200, `"cart":["tea","milk"]`},
 		{"GET", "/cart", 200, `"user":"ada"`},

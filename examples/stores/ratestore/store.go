@@ -30,7 +30,8 @@ var _ limiter.Store = (*Store)(nil)
 // New returns a Store that keeps its counters in the named map. Each limiter needs its own map.
 //
 // Counters are never evicted, so a flood of new keys cannot reset existing limits. Once the map
-// holds maxKeys counters, requests for new keys fail with [imdgo.ErrFull].
+// holds maxKeys counters, requests for new keys fail with [imdgo.ErrFull]. So count addresses or
+// authenticated users, and not names that a stranger can invent.
 func New(cache *imdgo.Cache, name string, maxKeys int) (*Store, error) {
 	counters, err := imdgo.OpenMap[[sha256.Size]byte, int64](cache, name,
 		imdgo.SchemaVersion(1), imdgo.NoEviction, imdgo.MaxEntries(maxKeys))

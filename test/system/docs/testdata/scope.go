@@ -5,6 +5,7 @@ import (
 	"context"
 	"iter"
 	"net/http"
+	"sync"
 	"testing"
 	"time"
 
@@ -49,6 +50,7 @@ var (
 	x          any
 	all        map[string]User
 
+	errCartFull          error
 	errLoggedOut         error
 	load                 func(context.Context, string) (User, error)
 	loadMany             func(context.Context, []string) (map[string]User, error)
@@ -58,6 +60,7 @@ var (
 	readProfile          func(context.Context, string) (*Profile, error)
 	renderPage           func(context.Context, string) (Page, error)
 	compileRules         func(iter.Seq2[string, bool])
+	updateUsers          func(context.Context, []string) error
 	sendReports          func(context.Context) error
 )
 
@@ -67,6 +70,7 @@ var (
 	req           *http.Request
 	server        *http.Server
 	sessions      *imdgo.Map[string, Session]
+	background    sync.WaitGroup
 	maxReplicaLag time.Duration
 )
 

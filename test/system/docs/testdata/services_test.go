@@ -4,6 +4,7 @@ package docs
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -89,8 +90,22 @@ func TestLogins(t *testing.T) {
 		attempts.Wait()
 		want(t, "logins with one code", passed.Load(), 1)
 		check(a.Issue(ctx, "ada", "0815"))
-		want(t, "a wrong code", b.Check(ctx, "ada", "4711"), newlogins.ErrRefused)
-		want(t, "the sixth attempt", a.Check(ctx, "ada", "0815"), newlogins.ErrRefused)
+		want(t, "an earlier code", b.Check(ctx, "ada", "4711"), newlogins.ErrRefused)
+
+		check(a.Issue(ctx, "bob", "0815"))
+		for range 5 {
+			want(t, "a wrong code", b.Check(ctx, "bob", "4711"), newlogins.ErrRefused)
+		}
+		want(t, "the sixth attempt", a.Check(ctx, "bob", "0815"), newlogins.ErrRefused)
+	})
+}
+
+func TestInventedNamesTakeNoMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cache := imdgotest.NewCluster(t, 1).Leader().Cache
+		logins := must(newlogins.NewLogins(cache))
+		want(t, "an invented name", logins.Check(ctx, "nobody", "4711"), newlogins.ErrRefused)
+		want(t, "entries", cache.Stats().Entries, 0)
 	})
 }
 
@@ -151,6 +166,16 @@ func TestCarts(t *testing.T) {
 		fill(a, b)
 		want(t, "items after", len(must(b.Get(ctx, "ada")).Items), 10)
 		want(t, "another cart", must(b.Get(ctx, "bob")), "{[]}")
+	})
+}
+
+func TestCartIsBounded(t *testing.T) {
+	instances(t, newcarts.NewCarts, func(t *testing.T, a, _ *newcarts.Carts) {
+		want(t, "a huge item is added", a.Add(ctx, "eve", strings.Repeat("x", 100_000)) == nil, false)
+		for range 100 {
+			check(a.Add(ctx, "ada", "tea"))
+		}
+		want(t, "item 101 is added", a.Add(ctx, "ada", "tea") == nil, false)
 	})
 }
 

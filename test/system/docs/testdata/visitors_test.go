@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,24 +22,24 @@ func TestCrawlerDoesNotStopLogins(t *testing.T) {
 		store := must(sessionstore.New(cache, "sessions", imdgo.MaxEntries(200)))
 		manager.Store = store
 		visitors := must(guide.NewVisitors(cache, manager))
-		request := func(ip, token string, logsIn bool) string {
+		request := func(ip, token string, handle func(context.Context) error) string {
 			session := must(manager.Load(ctx, token))
 			if !must(visitors.Admit(session, ip)) {
 				return ""
 			}
+			check(handle(session))
 			manager.Put(session, "csrf", "4711")
-			if logsIn {
-				check(manager.RenewToken(session))
-			}
 			token, _, err := manager.Commit(session)
 			check(err)
 			return token
 		}
-		for range 500 {
-			request("crawler", "", false)
+		view := func(context.Context) error { return nil }
+		for range 200 {
+			request("crawler", "", view)
+			request("crawler", "", manager.Destroy) // resets the deadline, as RenewToken does
 		}
-		token := request("ada", request("ada", "", false), true)
-		request("ada", token, false)
+		token := request("ada", request("ada", "", view), visitors.LogIn)
+		request("ada", token, view)
 
 		cluster.Advance(11 * time.Minute)
 		left := must(store.AllCtx(ctx))
