@@ -192,7 +192,8 @@ func TestDeadEntriesMakeRoomForWrites(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newReplica(t)
-			r.do(0, declarePolicy(locks.Name, command.NoEviction), fillTagged(pages, 10, "x"), fillTagged(locks, 10, "x"))
+			r.do(0, declarePolicy(locks.Name, command.NoEviction),
+				fillTagged(pages, 10, "x"), fillTagged(locks, 10, "x"))
 			r.doLazily(deleteTagged("x"))
 			test.limit(r)
 			r.do(0, setTagged(locks, "k", noTTL, "x"))
@@ -205,7 +206,8 @@ func TestDeadEntriesMakeRoomForWrites(t *testing.T) {
 func TestWriteToAMapFarAboveItsLimitSweepsInSteps(t *testing.T) {
 	const entries = maxTagRemovals + 500
 	r, locks := newReplica(t), mapNamed("locks")
-	r.do(0, declarePolicy(locks.Name, command.NoEviction), fillTagged(locks, entries, "x"), declareMaxEntries(locks, 10))
+	r.do(0, declarePolicy(locks.Name, command.NoEviction), fillTagged(locks, entries, "x"),
+		declareMaxEntries(locks, 10))
 	r.doLazily(deleteTagged("x"))
 	results := r.do(0, put(locks, "a", 1), put(locks, "b", 1))
 	if left := r.Table(locks.Name).Len(); left < 490 || results[0].Code != command.Retry {

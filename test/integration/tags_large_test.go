@@ -96,7 +96,9 @@ func TestEntriesOfALargeTagAreAbsentWhileTheyAreFreed(t *testing.T) {
 			v, err := m.Increment(ctx, key, 2)
 			return v != 2, err
 		},
-		"Expire":  func(m mapOf[int], key string, _ imdgo.Version) (bool, error) { return m.Expire(ctx, key, time.Hour) },
+		"Expire": func(m mapOf[int], key string, _ imdgo.Version) (bool, error) {
+			return m.Expire(ctx, key, time.Hour)
+		},
 		"Persist": func(m mapOf[int], key string, _ imdgo.Version) (bool, error) { return m.Persist(ctx, key) },
 	}
 	forEachKind(t, "", func(t *testing.T, s *fixture) {
