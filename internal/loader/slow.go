@@ -50,7 +50,14 @@ func (r *request) untilNextCheck(waiting []*waiter) time.Duration {
 
 // untilRetry returns how much longer r, which has no deadline, waits for the load of fl before it retries. The result
 // is not positive if that load has yet to start.
+//
+// A nested call skips the doubling while no retry runs. The retries of its outer load double in step, so it would
+// otherwise start each of its own just as the outer one is canceled.
 func (r *request) untilRetry(fl *flight) time.Duration {
+	isRetry := func(other *flight) bool { return other != fl && other.isLoading() }
+	if r.isNested && !slices.ContainsFunc(r.group.keys[r.key(fl.Key)].flights, isRetry) {
+		return time.Until(fl.fetch.loadStart.Add(r.half()))
+	}
 	return time.Until(fl.fetch.loadStart.Add(max(r.half(), fl.retryAge)))
 }
 
