@@ -2,6 +2,7 @@ package loader_test
 
 import (
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -117,4 +118,32 @@ func TestSlowReloadWithRefreshAfterSucceedsAfterACrash(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The innermost query hangs, and its retries are slow. If the retries of all levels doubled in step, each inner one
+// would start just as the outer one that runs it is canceled.
+func TestSlowRetryOfANestedLoadFinishes(t *testing.T) {
+	for depth, limit := range map[int]time.Duration{1: 4 * timeout, 2: 8 * timeout} {
+		run(t, 1, func(f *fixture) {
+			nest := func(load loadFunc) loadFunc {
+				for level := range depth {
+					m, inner := f.replicated(0, fmt.Sprint("level", level)), load
+					load = func(ctx context.Context, key int) (int, error) {
+						time.Sleep(ms)
+						return m.GetOrLoad(ctx, key, inner)
+					}
+				}
+				return load
+			}
+			pages := f.replicated(0, "pages")
+			f.startWithin(100*ms, pages, 1, nest(returning(1, time.Hour)))
+			var calls []*call
+			for range 3 {
+				calls = append(calls, f.start(pages, 1, nest(returning(2, verySlow))))
+			}
+			for _, c := range calls {
+				atMost(f, "a call", c.want(2).took, limit)
+			}
+		})
+	}
 }
