@@ -22,13 +22,14 @@ func main() {
 	budget := flag.Int64("budget", 256, "memory budget of each node, in `MiB`")
 	rate := flag.Int("rate", 1000, "`calls` per second and node; a multiple of 100")
 	dir := flag.String("dir", "endurance", "`directory` of "+samplesFile+" and "+plotFile)
+	disk := flag.Bool("disk", false, "give each node a temporary data directory")
 	redraw := flag.Bool("redraw", false, "only draw and summarize the existing samples")
 	flag.Parse()
 	log.SetFlags(log.Ltime)
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if !*redraw {
-		r := run(ctx, *budget<<20, *rate, schedule(*duration))
+		r := run(ctx, settings{Budget: *budget << 20, Rate: *rate}, *disk, schedule(*duration))
 		if err := r.save(filepath.Join(*dir, samplesFile)); err != nil {
 			log.Fatalf("%v\n%s", err, r.summary())
 		}

@@ -17,7 +17,7 @@ func TestMain(m *testing.M) {
 // The cluster survives a graceful restart and a kill, so the only violation is the one that the last step plants.
 func TestShortRun(t *testing.T) {
 	const rate = 200
-	r := run(t.Context(), 40<<20, rate, []step{
+	r := run(t.Context(), settings{Budget: 40 << 20, Rate: rate}, false, []step{
 		{time.Second, (*cluster).checkpoint},
 		{0, func(c *cluster, ctx context.Context) error { return c.restart(ctx, 1, false, 0) }},
 		{0, func(c *cluster, ctx context.Context) error { return c.restart(ctx, 2, true, 0) }},
@@ -49,7 +49,9 @@ func TestViolationsAreReported(t *testing.T) {
 	n := &node{next: Sample{Errors: make(map[string]int), Evictions: 1}}
 	n.call(operation{name: "Get", call: func(int64) (item, error) { return itemOf(2), nil }}, 1, time.Now())
 	n.next.RSS = 3 * budget
+	n.next.Disk = 9 * budget
 	recorder := newRecorder(budget, 1, time.Hour)
+	recorder.rows = []row{{Disk: [nodes]int64{4 * budget}}, {Disk: [nodes]int64{budget, 5 * budget}}}
 	recorder.add(0, "kill", n.next)
 	healthy := Footprint{Heap: budget, Used: budget, Goroutines: 100}
 	recorder.Checkpoints = []checkpoint{
@@ -59,6 +61,8 @@ func TestViolationsAreReported(t *testing.T) {
 	got := strings.Join(recorder.finish().Violations, "\n")
 	const want = `1 calls failed: kill: Get: wrong value
 300 MiB resident, limit 268 MiB
+900 MiB on disk, limit 800 MiB
+disk usage has not leveled off: its peak grew from 400 MiB to 500 MiB
 at 2 s, node 0 uses 50 MiB of its budget
 at 2 s, node 1 has a live heap of 120 MiB, but accounts for 100 MiB
 at 2 s, the goroutines have grown from 300 to 400`

@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"runtime"
 	"sync"
 	"time"
@@ -24,6 +26,7 @@ type settings struct {
 	Addr    string
 	Members []string
 	Secret  string
+	DataDir string // empty for none
 	Budget  int64
 	Rate    int       // calls per second
 	Epoch   time.Time // when the keys start to drift
@@ -51,6 +54,7 @@ type node struct {
 // A Sample holds the state of a process, and what it has done since the previous sample.
 type Sample struct {
 	RSS, Used  int64 // resident memory, and Stats.UsedBytes
+	Disk       int64 // the size of the data directory
 	CPU        time.Duration
 	Evictions  uint64
 	IsLeader   bool
@@ -82,8 +86,12 @@ type none = struct{}
 
 func (n *node) open() (err error) {
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	n.cache, err = imdgo.New(imdgo.WithBindAddr(n.Addr), imdgo.WithMembers(n.Members...), imdgo.WithSecret(n.Secret),
-		imdgo.WithMemoryBytes(n.Budget), imdgo.WithLogger(logger.With("process", n.Addr)))
+	opts := []imdgo.Option{imdgo.WithBindAddr(n.Addr), imdgo.WithMembers(n.Members...), imdgo.WithSecret(n.Secret),
+		imdgo.WithMemoryBytes(n.Budget), imdgo.WithLogger(logger.With("process", n.Addr))}
+	if n.DataDir != "" {
+		opts = append(opts, imdgo.WithDataDir(n.DataDir))
+	}
+	n.cache, err = imdgo.New(opts...)
 	if err != nil {
 		return err
 	}
@@ -171,12 +179,14 @@ func (n *node) Verify(_ none, _ *none) error {
 
 func (n *node) Sample(_ none, s *Sample) error {
 	stats := n.cache.Stats()
-	usage, err := process.CurrentUsage()
+	usage, usageErr := process.CurrentUsage()
+	disk, diskErr := dirSize(n.DataDir)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	*s = n.next
 	s.RSS = usage.RSS
 	s.Used = stats.UsedBytes
+	s.Disk = disk
 	s.CPU = usage.CPU - n.cpu
 	s.Evictions = stats.Evictions - n.evictions
 	s.IsLeader = stats.Leader == stats.NodeID
@@ -184,7 +194,22 @@ func (n *node) Sample(_ none, s *Sample) error {
 	n.next = Sample{Errors: make(map[string]int)}
 	n.cpu = usage.CPU
 	n.evictions = stats.Evictions
-	return err
+	return errors.Join(usageErr, diskErr)
+}
+
+// dirSize returns the size of the files below dir, or 0 if there is no such directory.
+func dirSize(dir string) (size int64, err error) {
+	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
+		if errors.Is(err, fs.ErrNotExist) { // a snapshot was just renamed or removed
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		size += info.Size()
+		return nil
+	})
+	return size, err
 }
 
 // A Footprint is what a process retains, without garbage and calls in flight.

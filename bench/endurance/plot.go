@@ -26,23 +26,29 @@ var (
 	restartColors = map[bool]color.NRGBA{false: {0x7a, 0x82, 0x8e, 0xb0}, true: {0xe5, 0x48, 0x4d, 0xb0}}
 )
 
-// plot draws one panel each for memory, goroutines and the classes of calls.
+// plot draws one panel each for memory, goroutines, any data directories, and the classes of calls.
 func (r *results) plot(path string) error {
 	if len(r.rows) == 0 {
 		return errors.New("no samples to plot")
 	}
 	memory := r.newPanel("Resident memory in MiB, with the default GOGC")
 	goroutines := r.newPanel("Goroutines, including calls in flight")
+	disk := r.newPanel("Data directory in MiB")
 	for i := range nodes {
 		name := fmt.Sprint("node ", i)
 		memory.line(name, palette[i], func(w row) float64 { return float64(w.RSS[i] >> 20) })
 		goroutines.line(name, palette[i], func(w row) float64 { return float64(w.Goroutines[i]) })
+		disk.line(name, palette[i], func(w row) float64 { return float64(w.Disk[i] >> 20) })
 	}
 	memory.line("limit", gray, func(row) float64 { return float64(r.residentLimit() >> 20) }, 1, 2)
 	memory.line("budget", gray, func(row) float64 { return float64(r.Budget >> 20) }, 5, 3)
 	memory.Y.Min = 0
 	goroutines.Y.Min = 0
+	disk.Y.Min = 0
 	panels := []*panel{memory, goroutines}
+	if r.Total.Disk[0] > 0 {
+		panels = append(panels, disk)
+	}
 	for class, name := range classNames {
 		p := r.newPanel("Latency of " + name)
 		p.line("max", palette[2], func(w row) float64 { return float64(w.Worst[class]) })

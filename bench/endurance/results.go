@@ -41,7 +41,7 @@ type results struct {
 // A row covers the time since the previous row. It holds the maxima of each node, or 0 if that was down.
 type row struct {
 	Seconds         float64
-	RSS, Used       [nodes]int64
+	RSS, Used, Disk [nodes]int64
 	Goroutines      [nodes]int
 	CPU             time.Duration // of all nodes
 	Evictions       uint64        // the sum of all nodes, each of which evicts its own copy
@@ -77,6 +77,7 @@ func newInterval() *interval {
 func (v *interval) add(node int, s Sample) {
 	v.row.RSS[node] = max(v.row.RSS[node], s.RSS)
 	v.row.Used[node] = max(v.row.Used[node], s.Used)
+	v.row.Disk[node] = max(v.row.Disk[node], s.Disk)
 	v.row.Goroutines[node] = max(v.row.Goroutines[node], s.Goroutines)
 	v.row.CPU += s.CPU
 	v.row.Evictions += s.Evictions
@@ -133,9 +134,9 @@ func (r *recorder) flushIfDue() {
 	last := r.current.end(r.now())
 	r.rows = append(r.rows, last)
 	r.current = newInterval()
-	log.Printf("%4.0f s: %d calls, %d kinds of errors; %s, %v goroutines, %d evictions, %.1f s of CPU, p99 %v",
-		last.Seconds, r.Calls, len(r.Errors), mebibytes(last.RSS[:]...), last.Goroutines, last.Evictions,
-		last.CPU.Seconds(), last.P99)
+	log.Printf("%4.0f s: %d calls, %d kinds of errors; %s resident, %s on disk, %v goroutines, %d evictions, "+
+		"%.1f s of CPU, p99 %v", last.Seconds, r.Calls, len(r.Errors), mebibytes(last.RSS[:]...),
+		mebibytes(last.Disk[:]...), last.Goroutines, last.Evictions, last.CPU.Seconds(), last.P99)
 }
 
 // violate records err as a violation, unless it is nil.
@@ -156,6 +157,22 @@ func (r *recorder) finish() *results {
 // it, and the rest of the process takes 48 MiB.
 func (r *results) residentLimit() int64 { return 2*(r.Budget*11/10) + 48<<20 }
 
+// diskLimit is the space that docs/configuration.md recommends.
+func (r *results) diskLimit() int64 { return 8 * r.Budget }
+
+// diskPeaks returns the size of the largest data directory in the first and the second half of the run.
+func (r *results) diskPeaks() (early, late int64) {
+	for i, w := range r.rows {
+		largest := slices.Max(w.Disk[:])
+		if i < len(r.rows)/2 {
+			early = max(early, largest)
+		} else {
+			late = max(late, largest)
+		}
+	}
+	return early, late
+}
+
 // judge adds the violations that the measurements show.
 func (r *results) judge() {
 	const (
@@ -172,6 +189,11 @@ func (r *results) judge() {
 	}
 	peak := slices.Max(r.Total.RSS[:])
 	require(peak <= r.residentLimit(), "%s resident, limit %s", mebibytes(peak), mebibytes(r.residentLimit()))
+	disk := slices.Max(r.Total.Disk[:])
+	require(disk <= r.diskLimit(), "%s on disk, limit %s", mebibytes(disk), mebibytes(r.diskLimit()))
+	early, late := r.diskPeaks()
+	require(late <= early*11/10, "disk usage has not leveled off: its peak grew from %s to %s", mebibytes(early),
+		mebibytes(late))
 	require(r.Total.Evictions > 0, "nothing was evicted")
 	for _, c := range r.Checkpoints {
 		for i, f := range c.Nodes {
@@ -230,6 +252,10 @@ func (r *results) summary() string {
 	line("Restarts", "%d, including %d kills and %d of the leader; ready within %s", len(r.Restarts), kills, leaders,
 		format(slowest))
 	line("Peak resident memory", "%s; limit %s", mebibytes(r.Total.RSS[:]...), mebibytes(r.residentLimit()))
+	if early, late := r.diskPeaks(); late > 0 {
+		line("Peak disk usage", "%s in the first half, %s in the second; limit %s", mebibytes(early), mebibytes(late),
+			mebibytes(r.diskLimit()))
+	}
 	for _, c := range r.Checkpoints {
 		line(fmt.Sprintf("After %.0f min", c.Seconds/60), "live heaps of %s; %d goroutines in all",
 			mebibytes(c.Nodes[0].Heap, c.Nodes[1].Heap, c.Nodes[2].Heap), c.goroutines())
