@@ -15,7 +15,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// These tests cover what GetOrLoad does with a value that is in doubt; staleness_test.go covers how it gets there.
+// These tests cover what GetOrLoad does with a value that is in doubt; invalidate_staleness_test.go covers how it
+// gets there.
 
 var (
 	errDatabaseDown = errors.New("database is down")
