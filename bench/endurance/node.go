@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"strings"
 	"sync"
 	"time"
 
@@ -53,7 +54,8 @@ type node struct {
 
 // A Sample holds the state of a process, and what it has done since the previous sample.
 type Sample struct {
-	RSS, Used  int64 // resident memory, and Stats.UsedBytes
+	RSS, Used  int64 // resident memory without Mapped, and Stats.UsedBytes
+	Mapped     int64 // resident pages of the data directory
 	Disk       int64 // the size of the data directory
 	CPU        time.Duration
 	Evictions  uint64
@@ -180,11 +182,13 @@ func (n *node) Verify(_ none, _ *none) error {
 func (n *node) Sample(_ none, s *Sample) error {
 	stats := n.cache.Stats()
 	usage, usageErr := process.CurrentUsage()
+	mapped, mappedErr := mappedSize(n.DataDir)
 	disk, diskErr := dirSize(n.DataDir)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	*s = n.next
-	s.RSS = usage.RSS
+	s.RSS = usage.RSS - mapped
+	s.Mapped = mapped
 	s.Used = stats.UsedBytes
 	s.Disk = disk
 	s.CPU = usage.CPU - n.cpu
@@ -194,7 +198,7 @@ func (n *node) Sample(_ none, s *Sample) error {
 	n.next = Sample{Errors: make(map[string]int)}
 	n.cpu = usage.CPU
 	n.evictions = stats.Evictions
-	return errors.Join(usageErr, diskErr)
+	return errors.Join(usageErr, mappedErr, diskErr)
 }
 
 // dirSize returns the size of the files below dir, or 0 if there is no such directory.
@@ -210,6 +214,27 @@ func dirSize(dir string) (size int64, err error) {
 		return nil
 	})
 	return size, err
+}
+
+// mappedSize returns the resident bytes of the files below dir that this process has mapped, as bbolt does its log.
+// They are page cache, which the kernel reclaims when memory is short.
+func mappedSize(dir string) (size int64, err error) {
+	if dir == "" {
+		return 0, nil
+	}
+	text, err := os.ReadFile("/proc/self/smaps")
+	if err != nil {
+		return 0, err
+	}
+	for _, mapping := range strings.Split(string(text), dir+"/")[1:] {
+		_, field, _ := strings.Cut(mapping, "\nRss:")
+		var kibibytes int64
+		if _, err := fmt.Sscan(field, &kibibytes); err != nil {
+			return 0, fmt.Errorf("parsing smaps: %w", err)
+		}
+		size += kibibytes << 10
+	}
+	return size, nil
 }
 
 // A Footprint is what a process retains, without garbage and calls in flight.

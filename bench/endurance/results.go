@@ -41,7 +41,8 @@ type results struct {
 // A row covers the time since the previous row. It holds the maxima of each node, or 0 if that was down.
 type row struct {
 	Seconds         float64
-	RSS, Used, Disk [nodes]int64
+	RSS, Used       [nodes]int64
+	Mapped, Disk    [nodes]int64
 	Goroutines      [nodes]int
 	CPU             time.Duration // of all nodes
 	Evictions       uint64        // the sum of all nodes, each of which evicts its own copy
@@ -77,6 +78,7 @@ func newInterval() *interval {
 func (v *interval) add(node int, s Sample) {
 	v.row.RSS[node] = max(v.row.RSS[node], s.RSS)
 	v.row.Used[node] = max(v.row.Used[node], s.Used)
+	v.row.Mapped[node] = max(v.row.Mapped[node], s.Mapped)
 	v.row.Disk[node] = max(v.row.Disk[node], s.Disk)
 	v.row.Goroutines[node] = max(v.row.Goroutines[node], s.Goroutines)
 	v.row.CPU += s.CPU
@@ -253,6 +255,7 @@ func (r *results) summary() string {
 		format(slowest))
 	line("Peak resident memory", "%s; limit %s", mebibytes(r.Total.RSS[:]...), mebibytes(r.residentLimit()))
 	if early, late := r.diskPeaks(); late > 0 {
+		line("Peak mapped pages of the logs", "%s, in addition", mebibytes(r.Total.Mapped[:]...))
 		line("Peak disk usage", "%s in the first half, %s in the second; limit %s", mebibytes(early), mebibytes(late),
 			mebibytes(r.diskLimit()))
 	}
