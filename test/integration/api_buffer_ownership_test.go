@@ -20,13 +20,6 @@ func borrowed(s string) (alias string, reuse func(next string)) {
 	return unsafe.String(&buf[0], len(buf)), func(next string) { copy(buf, next) }
 }
 
-// within returns a context that times out after d.
-func within(t *testing.T, d time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(ctx, d)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // wantLatest checks the value of key with a linearizable read. The zero value means that there is no entry.
 func wantLatest[V comparable](t *testing.T, m mapOf[V], key string, want V) {
 	t.Helper()

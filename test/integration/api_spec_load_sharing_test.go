@@ -60,47 +60,10 @@ func (d *database) queryLog() string {
 	return fmt.Sprint(d.queries)
 }
 
-// counterSum sums a per-map counter over all nodes, for one value of its last label.
-func counterSum(s *fixture, metric, label string) (sum float64) {
-	for _, n := range s.Nodes() {
-		for _, m := range n.Cache.Cluster().Metrics() {
-			for _, sample := range m.Samples {
-				if strings.HasSuffix(m.Name, metric) && sample.Labels[0].Value == s.name &&
-					sample.Labels[1].Value == label {
-					sum += sample.Value
-				}
-			}
-		}
-	}
-	return sum
-}
-
 // mapInfo returns n1's description of the map under test.
 func mapInfo(s *fixture) monitor.Map {
 	all := s.Node("n1").Cache.Cluster().Maps()
 	return all[slices.IndexFunc(all, func(m monitor.Map) bool { return m.Name == s.name })]
-}
-
-// staggered starts the calls 10 ms apart and returns their results.
-func staggered(calls ...func() string) string {
-	results := make([]string, len(calls))
-	var all sync.WaitGroup
-	for i, call := range calls {
-		all.Go(func() { results[i] = call() })
-		time.Sleep(10 * time.Millisecond)
-	}
-	all.Wait()
-	return strings.Join(results, "; ")
-}
-
-// openOnAll opens the map on all nodes and waits until it is usable.
-func openOnAll(t *testing.T, s *fixture, opts ...imdgo.MapOption) (all [3]mapOf[int]) {
-	for i, node := range threeNodes {
-		all[i] = openOn[int](t, s, node, opts...)
-		ok(t, all[i].Delete(ctx, "other"))
-	}
-	s.WaitReady()
-	return all
 }
 
 func (d *database) getOne(m mapOf[int], key string) func() string {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"reflect"
 	"runtime"
 	"strings"
 	"sync"
@@ -17,32 +16,8 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// wantLoad checks a call of GetOrLoad.
-func wantLoad[V any](t *testing.T, m mapOf[V], key string, load func(context.Context, string) (V, error), want V) {
-	t.Helper()
-	if v, err := m.GetOrLoad(ctx, key, load); !reflect.DeepEqual(v, want) || err != nil {
-		t.Errorf("GetOrLoad returned %v, %v, want %v", v, err, want)
-	}
-}
-
-// maxStoreWait is the longest time for which GetOrLoad waits for a store.
-const maxStoreWait = 100 * time.Millisecond
-
 // A loaded value that the cluster does not take stays on its node for a time between these limits.
 const minLocalLife, maxLocalLife = 30 * time.Second, 59 * time.Second
-
-// awaitStores waits until a healthy cluster has stored the values that were loaded so far, which it does in the
-// background. It must be called in a synctest bubble.
-func awaitStores() {
-	time.Sleep(maxStoreWait)
-	synctest.Wait()
-}
-
-// readStored is readLatest after awaitStores.
-func readStored[V any](m mapOf[V], key string) string {
-	awaitStores()
-	return readLatest(m, key)
-}
 
 // loadSpecs specify GetOrLoad.
 var loadSpecs = []spec{

@@ -4,80 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
-
-// mapOf is the set of methods that [Map] and [PartitionedMap] share.
-type mapOf[V any] interface {
-	GetEntry(ctx context.Context, key string, opts ...imdgo.ReadOption) (imdgo.Entry[V], error)
-	GetOrLoad(ctx context.Context, key string, load func(context.Context, string) (V, error),
-		opts ...imdgo.WriteOption) (V, error)
-	GetOrLoadMany(ctx context.Context, keys []string, load func(context.Context, []string) (map[string]V, error),
-		opts ...imdgo.WriteOption) (map[string]V, error)
-	Update(ctx context.Context, key string, change func(V, bool) (V, error), opts ...imdgo.WriteOption) (V, error)
-	Increment(ctx context.Context, key string, delta V, opts ...imdgo.WriteOption) (V, error)
-	Set(ctx context.Context, key string, value V, opts ...imdgo.WriteOption) error
-	SetIfAbsent(ctx context.Context, key string, value V, opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
-	SetIfVersion(ctx context.Context, key string, old imdgo.Version, value V,
-		opts ...imdgo.WriteOption) (imdgo.Version, bool, error)
-	SetMany(ctx context.Context, values map[string]V, opts ...imdgo.WriteOption) error
-	Delete(ctx context.Context, keys ...string) error
-	Invalidate(ctx context.Context, keys ...string) error
-	InvalidateAll(ctx context.Context) error
-	DeleteIfVersion(ctx context.Context, key string, old imdgo.Version) (bool, error)
-	GetAndDelete(ctx context.Context, key string) (V, bool, error)
-	Expire(ctx context.Context, key string, ttl time.Duration) (bool, error)
-	Persist(ctx context.Context, key string) (bool, error)
-	Clear(ctx context.Context) error
-}
-
-// fixture is a three-node cluster that tests one kind of map.
-type fixture struct {
-	*imdgotest.Cluster
-	partitioned bool
-	name        string // name of the map under test
-	log         *lockedBuffer
-}
-
-// forEachKind runs test for replicated and for partitioned maps.
-func forEachKind(t *testing.T, name string, test func(t *testing.T, s *fixture)) {
-	for _, kind := range []string{"replicated", "partitioned"} {
-		t.Run(name+"/"+kind, func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				test(t, &fixture{partitioned: kind == "partitioned", name: "m", log: new(lockedBuffer)})
-			})
-		})
-	}
-}
-
-func (s *fixture) start(t *testing.T, opts ...imdgotest.Option) {
-	log := imdgo.WithLogger(slog.New(slog.NewTextHandler(s.log, nil)))
-	s.Cluster = imdgotest.NewCluster(t, 3, append(opts, imdgotest.WithCacheOptions(log))...)
-}
-
-// openOn opens the map under test on the named node.
-func openOn[V any](t *testing.T, s *fixture, node string, opts ...imdgo.MapOption) mapOf[V] {
-	t.Helper()
-	if s.partitioned {
-		return openPartitioned[V](t, s.Node(node).Cache, s.name, opts...)
-	}
-	return open[string, V](t, s.Node(node).Cache, s.name, opts...)
-}
-
-// A spec is a test of a behavior that replicated and partitioned maps must share.
-type spec struct {
-	name  string
-	check func(t *testing.T, s *fixture)
-}
 
 // Every shared method behaves the same for both kinds of map.
 func TestBothKindsOfMaps(t *testing.T) {
@@ -99,19 +33,6 @@ func TestBothKindsOfMaps(t *testing.T) {
 				s.WaitReady()
 			}
 		})
-	}
-}
-
-// result formats the results of a call.
-func result(results ...any) string { return fmt.Sprint(results...) }
-
-// wantResults takes pairs of strings, got followed by want, and checks that each pair is equal.
-func wantResults(t *testing.T, pairs ...string) {
-	t.Helper()
-	for i := 0; i < len(pairs); i += 2 {
-		if pairs[i] != pairs[i+1] {
-			t.Errorf("call %d returned %s, want %s", i/2+1, pairs[i], pairs[i+1])
-		}
 	}
 }
 
@@ -241,14 +162,6 @@ func wantErrors(t *testing.T, errs map[string]error, except string, targets ...e
 			}
 		}
 	}
-}
-
-// queryTime is the latency of a query to the data source.
-const queryTime = 100 * time.Millisecond
-
-// loadValue returns a load function that returns v after queryTime.
-func loadValue[V any](v V) func(context.Context, string) (V, error) {
-	return func(context.Context, string) (V, error) { time.Sleep(queryTime); return v, nil }
 }
 
 var errorSpecs = []spec{

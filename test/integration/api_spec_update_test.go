@@ -21,22 +21,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// setTo returns an update function that ignores the old value.
-func setTo[V any](v V) func(V, bool) (V, error) { return func(V, bool) (V, error) { return v, nil } }
-
-func plusOne(n int, _ bool) (int, error) { return n + 1, nil }
-
-// readLatest performs a linearizable read and formats the value or the error.
-func readLatest[V any](m mapOf[V], key string) string {
-	e, err := m.GetEntry(ctx, key, imdgo.Linearizable)
-	if errors.Is(err, imdgo.ErrNotFound) {
-		return "nothing"
-	} else if err != nil {
-		return err.Error()
-	}
-	return fmt.Sprint(e.Value)
-}
-
 // ttlSeconds formats the TTL of an entry on n1, rounded to seconds.
 func ttlSeconds[V any](t *testing.T, s *fixture, key string) string {
 	t.Helper()

@@ -14,13 +14,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/manage"
 )
 
-func rawMap(t *testing.T, c *imdgo.Cache, name string) *manage.Map {
-	t.Helper()
-	m, err := manage.Of(c).Map(name)
-	ok(t, err)
-	return m
-}
-
 // typedMap is the subset of Map and PartitionedMap that these tests use.
 type typedMap[K imdgo.Key, V any] interface {
 	GetEntry(ctx context.Context, key K, opts ...imdgo.ReadOption) (imdgo.Entry[V], error)

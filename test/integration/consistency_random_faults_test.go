@@ -3,41 +3,18 @@ package integration
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
-
-var firstSeed = flag.Uint64("seed", 0, "the first `seed` of the tests with random faults")
-
-// forEachSeed runs test with several random seeds, each in a synctest bubble. The seed determines the
-// faults and their timing but not goroutine scheduling, so it does not always reproduce a failure.
-func forEachSeed(t *testing.T, seeds int, test func(t *testing.T, random *rand.Rand)) {
-	t.Parallel()
-	switch {
-	case testtier.IsSoak():
-		seeds *= 10
-	case !testtier.IsLong():
-		seeds = 1
-	case raceDetector:
-		seeds = (seeds + 2) / 3 // any seed exposes data races, and each run is ten times slower
-	}
-	for seed := *firstSeed; seed < *firstSeed+uint64(seeds); seed++ {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { test(t, rand.New(rand.NewPCG(seed, 0))) })
-		})
-	}
-}
 
 // slowCluster starts a cluster with link delays of up to 10 ms. Without delays, all steps of a write would
 // happen at the same instant in a bubble, and no fault could occur between them.

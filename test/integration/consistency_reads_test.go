@@ -11,17 +11,6 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
-// distantFollower delays a follower's links, so that its local reads are stale, and returns it.
-func distantFollower(c *imdgotest.Cluster) *imdgotest.Node {
-	far := c.Followers()[0]
-	for _, n := range c.Nodes() {
-		if n != far {
-			c.Delay(n.Name, far.Name, 50*time.Millisecond)
-		}
-	}
-	return far
-}
-
 func wantValue(t *testing.T, m *imdgo.Map[string, int], key string, want int, opts ...imdgo.ReadOption) {
 	t.Helper()
 	if e, err := m.GetEntry(ctx, key, opts...); err != nil || e.Value != want {

@@ -2,7 +2,6 @@ package integration
 
 import (
 	"fmt"
-	"log/slog"
 	"slices"
 	"sync"
 	"testing"
@@ -13,52 +12,6 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
-
-// pods returns the addresses of the pods from first to last, inclusive.
-func pods(first, last int) (addrs []string) {
-	for i := first; i <= last; i++ {
-		addrs = append(addrs, pod(i))
-	}
-	return addrs
-}
-
-// autoscaled is a service behind dns:shop, whose bootstrap quorum is a majority of its minimum of three pods.
-type autoscaled struct {
-	*imdgotest.Cluster
-	dns fakeResolver
-	log lockedBuffer
-}
-
-func newAutoscaled(t *testing.T) *autoscaled {
-	a := new(autoscaled)
-	a.Cluster = imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"),
-		imdgo.WithResolver(&a.dns), imdgo.WithMinInstances(3),
-		imdgo.WithLogger(slog.New(slog.NewTextHandler(&a.log, nil)))))
-	return a
-}
-
-// list makes DNS return the first n pods.
-func (a *autoscaled) list(n int) { a.dns.set("shop", pods(1, n)...) }
-
-func (a *autoscaled) start(names []string) {
-	for _, name := range names {
-		a.Start(name)
-	}
-}
-
-// silence makes addresses drop all packets, as those of deleted pods do.
-func (a *autoscaled) silence(addrs ...string) {
-	for _, addr := range addrs {
-		a.Net().Isolate(addr)
-	}
-}
-
-func (a *autoscaled) wantBootstraps(t *testing.T, want int) {
-	t.Helper()
-	if got := a.log.count("event=cluster_bootstrapped"); got != want {
-		t.Fatalf("%d clusters were bootstrapped, want %d", got, want)
-	}
-}
 
 func TestPodsThatStartPartitionedFormAtMostOneCluster(t *testing.T) {
 	testtier.Long(t)

@@ -20,13 +20,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// These are the types that successive releases of a program store in the same map.
-type (
-	productV1 struct{ Price int }
-	productV2 struct{ Cents int }
-	productV3 struct{ Price string }
-)
-
 // release is one release of a program. It reads a database row through a map, and counts its database
 // queries.
 type release[V comparable] struct {

@@ -18,14 +18,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// durableCluster starts three nodes with data directories under dir.
-func durableCluster(t *testing.T, dir string, opts ...imdgotest.Option) *imdgotest.Cluster {
-	t.Helper()
-	return imdgotest.NewCluster(t, 3, append([]imdgotest.Option{imdgotest.WithDataDirs(dir)}, opts...)...)
-}
-
-var threeNodes = []string{"n1", "n2", "n3"}
-
 // All nodes are closed or killed and then restarted. All entries survive, and their TTLs keep counting
 // down.
 func TestEntriesSurviveFullRestart(t *testing.T) {

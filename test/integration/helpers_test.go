@@ -1,8 +1,10 @@
 package integration
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"testing"
@@ -11,6 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
@@ -207,3 +210,97 @@ func (l *lockedBuffer) String() string {
 }
 
 func (l *lockedBuffer) count(text string) int { return strings.Count(l.String(), text) }
+
+var threeNodes = []string{"n1", "n2", "n3"}
+
+// ctxWithin returns a context that times out after d.
+func ctxWithin(d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	context.AfterFunc(ctx, cancel)
+	return ctx
+}
+
+// within returns a context that times out after d.
+func within(t *testing.T, d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func openPartitioned[V any](t testing.TB, cache *imdgo.Cache, name string,
+	opts ...imdgo.MapOption) *imdgo.PartitionedMap[string, V] {
+	t.Helper()
+	m, err := imdgo.OpenPartitionedMap[string, V](cache, name, opts...)
+	ok(t, err)
+	return m
+}
+
+func rawMap(t *testing.T, c *imdgo.Cache, name string) *manage.Map {
+	t.Helper()
+	m, err := manage.Of(c).Map(name)
+	ok(t, err)
+	return m
+}
+
+func key(i int) string { return fmt.Sprintf("session-%08d", i) }
+
+func manyKeys(prefix string, n int) []string {
+	keys := make([]string, n)
+	for i := range keys {
+		keys[i] = fmt.Sprint(prefix, i)
+	}
+	return keys
+}
+
+func valuesFor(keys []string, v int) map[string]int {
+	values := make(map[string]int, len(keys))
+	for _, key := range keys {
+		values[key] = v
+	}
+	return values
+}
+
+type record struct {
+	Owner string
+	Count int
+	Body  []byte
+}
+
+// These are the types that successive releases of a program store in the same map.
+type (
+	productV1 struct{ Price int }
+	productV2 struct{ Cents int }
+	productV3 struct{ Price string }
+)
+
+// result formats the results of a call.
+func result(results ...any) string { return fmt.Sprint(results...) }
+
+// wantResults takes pairs of strings, got followed by want, and checks that each pair is equal.
+func wantResults(t *testing.T, pairs ...string) {
+	t.Helper()
+	for i := 0; i < len(pairs); i += 2 {
+		if pairs[i] != pairs[i+1] {
+			t.Errorf("call %d returned %s, want %s", i/2+1, pairs[i], pairs[i+1])
+		}
+	}
+}
+
+// wantFasterThan checks that f takes at most limit.
+func wantFasterThan(t *testing.T, limit time.Duration, f func()) {
+	t.Helper()
+	start := time.Now()
+	if f(); time.Since(start) > limit {
+		t.Errorf("took %v, want at most %v", time.Since(start), limit)
+	}
+}
+
+// atMost checks a measurement against its limit, and logs it.
+func atMost[T cmp.Ordered](t *testing.T, what string, got, limit T) {
+	t.Helper()
+	if got > limit {
+		t.Errorf("%s: got %v, want at most %v", what, got, limit)
+		return
+	}
+	t.Logf("%s: %v", what, got)
+}

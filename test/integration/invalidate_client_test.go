@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net"
 	"net/http/httptest"
 	"os"
@@ -23,16 +22,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
-
-// newClient returns a client on the host "job". It is never closed, so a goroutine of its own would fail the bubble.
-func newClient(t *testing.T, c *imdgotest.Cluster, opts ...imdgo.Option) *imdgo.Cache {
-	t.Helper()
-	defaults := []imdgo.Option{imdgo.WithClientMode(), imdgo.WithMembers(threeNodes...),
-		imdgo.WithNetwork(c.Net().Node("job")), imdgo.WithLogger(slog.New(slog.DiscardHandler))}
-	client, err := imdgo.New(append(defaults, opts...)...)
-	ok(t, err)
-	return client
-}
 
 // openIn opens the map under test in any cache. Each entry has its key as a tag.
 func openIn(t *testing.T, s *fixture, cache *imdgo.Cache) mapOf[string] {

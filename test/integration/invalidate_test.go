@@ -18,17 +18,6 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// readEventual performs an eventually consistent read and formats the result.
-func readEventual(m mapOf[int], key string) string {
-	e, err := m.GetEntry(ctxWithin(queryTime), key, imdgo.Eventual)
-	if errors.Is(err, imdgo.ErrNotFound) {
-		return "nothing"
-	}
-	return result(e.Value, err)
-}
-
-func pendingCount(n *imdgotest.Node) int { return n.Cache.Stats().PendingInvalidations }
-
 // waitWritable waits until m's node can write key again.
 func waitWritable(t *testing.T, m mapOf[int], key string) {
 	t.Helper()

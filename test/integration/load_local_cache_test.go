@@ -13,14 +13,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// isolateFollower isolates a follower and returns it once it has noticed.
-func isolateFollower(s *fixture) *imdgotest.Node {
-	n := s.Followers()[0]
-	s.Isolate(n.Name)
-	time.Sleep(time.Second)
-	return n
-}
-
 func TestSurvivorOfTwoNodesIsALocalCache(t *testing.T) {
 	t.Parallel()
 	forEachKind(t, "", func(t *testing.T, s *fixture) {

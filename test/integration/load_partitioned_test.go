@@ -16,17 +16,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// slowLinks delays all packets, as between two data centers.
-func slowLinks(c *imdgotest.Cluster, delay time.Duration) {
-	nodes := c.Nodes()
-	for i, a := range nodes {
-		for _, b := range nodes[:i] {
-			c.Net().Delay(a.Name, b.Name, delay)
-		}
-	}
-	time.Sleep(2 * time.Second)
-}
-
 // GetOrLoad waits only briefly for other nodes. That must be long enough to fetch a cached value, even a
 // large one, or a distant one for a caller with a short deadline.
 func TestGetOrLoadFindsCachedValue(t *testing.T) {

@@ -108,18 +108,6 @@ func TestClusterBootstrapsWithoutUnreachableBootstrapper(t *testing.T) {
 	}
 }
 
-// waitReady waits until the named nodes are ready.
-func waitReady(c *imdgotest.Cluster, timeout time.Duration, names ...string) error {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	for _, name := range names {
-		if err := c.Node(name).Cache.WaitReady(ctx); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // Nodes bootstrap over slow links. At a random time, one of them is killed and restarted. Often the others
 // have promised to bootstrap with it and do not know whether it succeeded. The test covers two rules: a
 // response that was sent before a new promise must not cancel that promise, and a node must not wait for a

@@ -2,14 +2,10 @@ package integration
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,49 +14,6 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
-
-// fakeResolver is a DNS resolver whose records a test can change.
-type fakeResolver struct {
-	mu       sync.Mutex // guards the fields below
-	hosts    map[string][]string
-	services map[string][]string
-}
-
-func (s *fakeResolver) set(host string, ips ...string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.hosts == nil {
-		s.hosts = make(map[string][]string)
-	}
-	s.hosts[host] = ips
-}
-
-func (s *fakeResolver) LookupNetIP(_ context.Context, _, host string) (ips []netip.Addr, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, ip := range s.hosts[host] {
-		ips = append(ips, netip.MustParseAddr(ip))
-	}
-	if len(ips) == 0 {
-		err = errors.New("no such host")
-	}
-	return ips, err
-}
-
-func (s *fakeResolver) LookupSRV(_ context.Context, _, _, name string) (string, []*net.SRV, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var records []*net.SRV
-	for _, target := range s.services[name] {
-		records = append(records, &net.SRV{Target: target + ".", Port: 6701})
-	}
-	if len(records) == 0 {
-		return "", nil, errors.New("no such service")
-	}
-	return name, records, nil
-}
-
-func pod(i int) string { return fmt.Sprintf("10.0.%d.%d", i/256, i%256) }
 
 // countClusters waits until the nodes are ready and returns how many distinct clusters they belong to.
 func countClusters(t *testing.T, nodes []*imdgotest.Node) int {
@@ -352,19 +305,6 @@ func TestWaitReadyNamesClusterWithoutLeader(t *testing.T) {
 		c.Start(pod(2))
 		c.WaitReady()
 	})
-}
-
-// wantNotReady checks that n is not ready after 10 s and that its error contains all substrings.
-func wantNotReady(t *testing.T, n *imdgotest.Node, substrings ...string) {
-	t.Helper()
-	short, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	err := n.Cache.WaitReady(short)
-	for _, w := range substrings {
-		if err == nil || !strings.Contains(err.Error(), w) {
-			t.Errorf("error of %s does not contain %q: %v", n.Name, w, err)
-		}
-	}
 }
 
 // Nodes with different settings warn once, on both sides. They bootstrap one cluster if a majority agrees.

@@ -16,15 +16,6 @@ import (
 // These are regression tests for scenarios that led to split brain, lost entries, or a cluster that did not
 // heal.
 
-// wantOneCluster waits until all nodes are ready and checks that they follow the same leader.
-func wantOneCluster(t *testing.T, c *imdgotest.Cluster) {
-	t.Helper()
-	c.WaitReady()
-	if n := countClusters(t, c.Nodes()); n != 1 {
-		t.Errorf("%d clusters", n)
-	}
-}
-
 // One of three nodes dies and is removed, and another is killed. Both restart together, empty. They are a
 // majority of the seeds, but only the third node holds the data.
 func TestEmptyMajorityWaitsForSurvivor(t *testing.T) {

@@ -22,15 +22,6 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// forEachStorage runs test in memory and with data directories.
-func forEachStorage(t *testing.T, test func(t *testing.T, opts ...imdgotest.Option)) {
-	t.Run("in memory", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t) }) })
-	t.Run("on disk", func(t *testing.T) {
-		dir := t.TempDir()
-		synctest.Test(t, func(t *testing.T) { test(t, imdgotest.WithDataDirs(dir)) })
-	})
-}
-
 // killAllBut kills all nodes except n followers and waits until those have noticed.
 func killAllBut(c *imdgotest.Cluster, n int) (dead []string) {
 	for _, node := range append(c.Followers()[n:], c.Leader()) {

@@ -418,16 +418,6 @@ func counter(t *testing.T, n *imdgotest.Node, name string) float64 {
 	return metrics[i].Samples[0].Value
 }
 
-// wantProblem waits until n reports the named problem with a text that contains substring.
-func wantProblem(t *testing.T, n *imdgotest.Node, name, substring string) {
-	t.Helper()
-	eventually(t, n.Name+" reports "+name+" containing "+substring, func() bool {
-		return slices.ContainsFunc(n.Cache.Cluster().Problems(), func(p monitor.Problem) bool {
-			return p.Name == name && strings.Contains(p.Text, substring)
-		})
-	})
-}
-
 // All nodes start together while the seeds are being changed. Some are a majority of the old seeds, and the
 // others of the new ones.
 func TestDifferentSeedsBootstrapOneCluster(t *testing.T) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,47 +17,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
-
-// deployment is the Deployment of docs/kubernetes.md. Each pod gets a new address, and the headless
-// service resolves to the running pods.
-type deployment struct {
-	*imdgotest.Cluster
-	dns      fakeResolver
-	pods     []string // the oldest first
-	started  int
-	dataDirs string // if set, the parent of the data directories of pods that start later
-}
-
-func newDeployment(t *testing.T, pods int, opts ...imdgo.Option) *deployment {
-	d := new(deployment)
-	d.Cluster = imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop-cache"),
-		imdgo.WithResolver(&d.dns), imdgo.WithMinInstances(3), imdgo.WithClusterName("shop")),
-		imdgotest.WithCacheOptions(opts...))
-	for range pods {
-		d.add()
-	}
-	d.WaitReady()
-	return d
-}
-
-func (d *deployment) add() *imdgotest.Node {
-	d.started++
-	d.pods = append(d.pods, pod(d.started))
-	d.dns.set("shop-cache", slices.Clone(d.pods)...)
-	if d.dataDirs != "" {
-		return d.Start(pod(d.started), imdgo.WithAdvertiseAddr(pod(d.started)),
-			imdgo.WithDataDir(filepath.Join(d.dataDirs, pod(d.started))))
-	}
-	return d.Start(pod(d.started))
-}
-
-// killOldest stops a pod without Close.
-func (d *deployment) killOldest() {
-	oldest := d.pods[0]
-	d.pods = d.pods[1:]
-	d.dns.set("shop-cache", slices.Clone(d.pods)...)
-	d.Kill(oldest)
-}
 
 // followerName returns the name of a voter that is not the leader.
 func followerName(t *testing.T, c *imdgotest.Cluster) string {

@@ -121,12 +121,6 @@ func measureLog(t *testing.T, size int) {
 	}
 }
 
-type record struct {
-	Owner string
-	Count int
-	Body  []byte
-}
-
 // workload writes to a cache and compares its accounted bytes with the heap.
 type workload struct {
 	size   int
@@ -199,8 +193,6 @@ func costOf[V any](t testing.TB, w *workload, m *imdgo.Map[string, V], value fun
 	writeMany(t, w, m, 0, count, 1, w.fixedSize, value)
 	return (entries() - before) / count
 }
-
-func key(i int) string { return fmt.Sprintf("session-%08d", i) }
 
 func (w *workload) fixedSize() int  { return w.size }
 func (w *workload) randomSize() int { return w.size/2 + w.random.IntN(w.size+1) }

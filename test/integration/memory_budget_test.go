@@ -18,16 +18,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// checkBudgets fails the test if a node exceeds its memory budget.
-func checkBudgets(t *testing.T, c *imdgotest.Cluster) {
-	t.Helper()
-	for _, n := range c.Nodes() {
-		if s := n.Cache.Stats(); s.UsedBytes > s.BudgetBytes {
-			t.Errorf("%s uses %d bytes, want at most its budget of %d: %+v", n.Name, s.UsedBytes, s.BudgetBytes, s)
-		}
-	}
-}
-
 // All nodes write far more than the memory budget, with values of many sizes. Afterwards, the entries and
 // the log must use at least half of the budget.
 func TestMemoryBudgetHoldsDuringWrites(t *testing.T) {

@@ -18,31 +18,6 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// findMember returns the named member as viewer sees it.
-func findMember(t *testing.T, viewer *imdgotest.Node, name string) (m monitor.Member, found bool) {
-	t.Helper()
-	for _, m := range viewer.Cache.Cluster().Members() {
-		if strings.HasPrefix(m.Address, name+":") {
-			return m, true
-		}
-	}
-	return m, false
-}
-
-// countRole returns the number of members with the given role in n's view.
-func countRole(n *imdgotest.Node, role monitor.Role) (members int) {
-	for _, m := range n.Cache.Cluster().Members() {
-		if m.Role == role {
-			members++
-		}
-	}
-	return members
-}
-
-func countVoters(n *imdgotest.Node) int {
-	return countRole(n, monitor.RoleLeader) + countRole(n, monitor.RoleFollower)
-}
-
 // The new leader has never received a report from the dead leader, but knows how far the dead leader's log
 // had advanced.
 func TestDeadLeaderLagIsNotTheWholeLog(t *testing.T) {

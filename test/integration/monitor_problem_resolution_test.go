@@ -17,24 +17,6 @@ import (
 
 // A problem describes the current state: it lasts as long as its cause, and no longer.
 
-// problemsNamed returns the problems of c that match one of the given names.
-func problemsNamed(c *imdgo.Cache, names ...string) []monitor.Problem {
-	return slices.DeleteFunc(c.Cluster().Problems(), func(p monitor.Problem) bool {
-		return !slices.Contains(names, p.Name)
-	})
-}
-
-// wantResolved waits for d and checks that no running node reports any of the named problems.
-func wantResolved(t *testing.T, c *imdgotest.Cluster, d time.Duration, names ...string) {
-	t.Helper()
-	time.Sleep(d)
-	for _, n := range c.Nodes() {
-		if found := problemsNamed(n.Cache, names...); len(found) > 0 {
-			t.Errorf("after %v, %s still reports %+v", d, n.Name, found)
-		}
-	}
-}
-
 // wantPersistent checks that n reports the named problem throughout the next 10 s.
 func wantPersistent(t *testing.T, n *imdgotest.Node, name string) {
 	t.Helper()

@@ -22,9 +22,6 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// maxStatsAge is how stale the statistics of other nodes can be.
-const maxStatsAge = 2100 * time.Millisecond
-
 func mapInfoOn(t *testing.T, n *imdgotest.Node, name string) monitor.Map {
 	t.Helper()
 	all := n.Cache.Cluster().Maps()
@@ -156,13 +153,6 @@ func TestEventsOutliveTheirNode(t *testing.T) {
 			}
 		}
 	})
-}
-
-// eventsOf returns the recorded events that follow the given sequence number.
-func eventsOf(c *imdgo.Cache, after uint64) []monitor.Event {
-	canceled, cancel := context.WithCancel(ctx)
-	cancel()
-	return slices.Collect(c.Cluster().Events(canceled, after))
 }
 
 // A consumer that records the sequence number of each event can stop at any time and resume later.

@@ -21,14 +21,6 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-func openPartitioned[V any](t testing.TB, cache *imdgo.Cache, name string,
-	opts ...imdgo.MapOption) *imdgo.PartitionedMap[string, V] {
-	t.Helper()
-	m, err := imdgo.OpenPartitionedMap[string, V](cache, name, opts...)
-	ok(t, err)
-	return m
-}
-
 // All nodes write far more than the memory budget to partitioned and replicated maps, while one node dies
 // and is replaced by an empty one.
 func TestMemoryBudgetHoldsWithPartitions(t *testing.T) {
