@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"reflect"
+	"runtime/debug"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +20,127 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 	"github.com/inelpandzic/imdgo/monitor"
 )
+
+// The first tests follow the design of imdgo, one part each, on three nodes in virtual time. Package test/integration
+// has their variants with faults.
+
+// Unlike three local caches, the nodes share one query, and an invalidation on one reaches them all.
+func TestNodesShareLoadsAndInvalidations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		price, queries := 3, 0
+		query := func(context.Context, string) (int, error) {
+			queries++
+			return price, nil
+		}
+		readEverywhere := func() {
+			t.Helper()
+			for _, n := range c.Nodes() {
+				got, err := open[string, int](t, n.Cache, "prices").GetOrLoad(ctx, "tea", query)
+				if got != price || err != nil {
+					t.Errorf("%s: GetOrLoad = %d, %v; want %d", n.Name, got, err, price)
+				}
+				converge(t, c)
+			}
+		}
+
+		readEverywhere()
+		price = 4
+		ok(t, open[string, int](t, c.Node("n3").Cache, "prices").Invalidate(ctx, "tea"))
+		readEverywhere()
+
+		if queries != 2 {
+			t.Errorf("got %d queries, want one for each price", queries)
+		}
+	})
+}
+
+// See package forward.
+func TestFollowerForwardsWritesToTheLeader(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		follower := c.Followers()[0]
+
+		ok(t, follower.Cache.Set("tea", 3))
+
+		expectValue(t, "tea", 3, follower) // it reads its own write immediately
+		converge(t, c)
+		expectValue(t, "tea", 3, c.Nodes()...)
+	})
+}
+
+// The expiry time is replicated, so even an isolated node stops returning the entry. But only the leader removes it.
+// See package fsm.
+func TestEntryExpiresOnEveryNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader, isolated := c.Leader(), c.Followers()[0]
+		ok(t, leader.Cache.Set("offer", 1, imdgo.TTL(5*time.Second)))
+		ok(t, leader.Cache.Set("tea", 3))
+		converge(t, c)
+		c.Isolate(isolated.Name)
+
+		time.Sleep(4 * time.Second)
+		expectValue(t, "offer", 1, c.Nodes()...)
+		time.Sleep(3 * time.Second)
+		expectValue(t, "offer", nil, c.Nodes()...)
+		expectValue(t, "tea", 3, c.Nodes()...)
+
+		expectCount(t, 1, leader)
+		expectCount(t, 2, isolated)
+		c.Heal()
+		converge(t, c)
+		expectCount(t, 1, c.Nodes()...)
+	})
+}
+
+// The nodes write three times their budget. The leader chooses the victims, so all keep the same entries. See package
+// eviction.
+func TestNodesEvictTheSameEntriesWithinTheirPercentage(t *testing.T) {
+	const memory, budget, writes = 400 << 20, 4 << 20, 1200
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(memory))
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryPercent(1)))
+
+		for i := range writes {
+			n := c.Nodes()[i%3]
+			ok(t, n.Cache.Set(fmt.Sprint(i), make([]byte, 10<<10)))
+			if used := n.Cache.Stats().UsedBytes; used > budget {
+				t.Fatalf("%s uses %d bytes, want at most %d", n.Name, used, budget)
+			}
+		}
+
+		converge(t, c) // compares the hashes of all entries
+		for _, n := range c.Nodes() {
+			if s := n.Cache.Stats(); s.Entries == 0 || s.Entries+int(s.Evictions) != writes {
+				t.Errorf("%s has %d entries and evicted %d, of %d", n.Name, s.Entries, s.Evictions, writes)
+			}
+		}
+	})
+}
+
+// See package snapshot.
+func TestNewNodeRestoresEntriesAndTTLsFromASnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(8<<20)))
+		leader := c.Leader()
+		ok(t, leader.Cache.Set("offer", 1, imdgo.TTL(time.Minute)))
+		for range 100 { // more than the log can hold, so only a snapshot has the offer
+			ok(t, leader.Cache.Set("filler", make([]byte, 100<<10)))
+		}
+		time.Sleep(30 * time.Second)
+
+		joined := c.Start("n4")
+		c.WaitReady()
+
+		converge(t, c)
+		expectValue(t, "offer", 1, joined)
+		time.Sleep(31 * time.Second)
+		expectValue(t, "offer", nil, joined)
+	})
+}
+
+// The remaining tests cover Cache on a single node.
 
 func TestSingleNodeIsReadyImmediately(t *testing.T) {
 	c := singleNode(t)
@@ -255,4 +377,32 @@ func eventually(t testing.TB, condition string, done func() bool) {
 		}
 		return nil
 	})
+}
+
+// expectValue checks what each node returns for key. A nil want means a miss.
+func expectValue(t *testing.T, key string, want any, nodes ...*imdgotest.Node) {
+	t.Helper()
+	for _, n := range nodes {
+		if got, _ := n.Cache.Get(key); got != want {
+			t.Errorf("%s: Get(%q) = %v, want %v", n.Name, key, got, want)
+		}
+	}
+}
+
+// expectCount checks how many entries each node holds, including expired ones.
+func expectCount(t *testing.T, want int, nodes ...*imdgotest.Node) {
+	t.Helper()
+	for _, n := range nodes {
+		if got := n.Cache.Count(); got != want {
+			t.Errorf("%s holds %d entries, want %d", n.Name, got, want)
+		}
+	}
+}
+
+// converge waits until all nodes have the same entries.
+func converge(t *testing.T, c *imdgotest.Cluster) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	ok(t, c.Converged(ctx))
 }
