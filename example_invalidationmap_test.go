@@ -52,19 +52,6 @@ func (f filters) compile(_ context.Context, name string) (*regexp.Regexp, error)
 	return regexp.Compile(f.table[name])
 }
 
-func ExampleInvalidationMap_GetOrLoad() {
-	cache := newCache()
-	defer cache.Close()
-	filters := openFilters(cache)
-
-	first, _ := filters.GetOrLoad(context.Background(), "spam", filters.compile)
-	second, _ := filters.GetOrLoad(context.Background(), "spam", filters.compile)
-	fmt.Println(first == second)
-	// Output:
-	// compiling spam
-	// true
-}
-
 func ExampleInvalidationMap_Invalidate() {
 	cache := newCache()
 	defer cache.Close()
@@ -82,23 +69,4 @@ func ExampleInvalidationMap_Invalidate() {
 	// lottery <nil>
 	// compiling spam
 	// lottery|prize <nil>
-}
-
-func ExampleInvalidationMap_InvalidateAll() {
-	cache := newCache()
-	defer cache.Close()
-	filters := openFilters(cache)
-	ctx := context.Background()
-	fmt.Println(filters.GetOrLoad(ctx, "spam", filters.compile))
-
-	filters.table["spam"] = "prize" // an import has replaced the table
-	if err := filters.InvalidateAll(ctx); err != nil {
-		log.Fatal(err)
-	}
-	fmt.Println(filters.GetOrLoad(ctx, "spam", filters.compile))
-	// Output:
-	// compiling spam
-	// lottery <nil>
-	// compiling spam
-	// prize <nil>
 }

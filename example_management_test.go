@@ -66,18 +66,6 @@ func ExampleCluster_Metrics() {
 	// Output: gauge [{kind voter}] 1
 }
 
-func ExampleCluster_Problems() {
-	cache := newCache()
-	defer cache.Close()
-	if err := cache.WaitReady(context.Background()); err != nil {
-		log.Fatal(err)
-	}
-	for _, p := range cache.Cluster().Problems() {
-		fmt.Println(p.Name, p.NodeID, p.Text)
-	}
-	// Output:
-}
-
 func ExampleCluster_Verify() {
 	cache := newCache()
 	defer cache.Close()

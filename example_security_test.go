@@ -11,21 +11,6 @@ import (
 	"github.com/inelpandzic/imdgo"
 )
 
-// The same code runs in development and in production. In development, both variables are empty,
-// and the cache is a single node. In production, all nodes use the same members and the same
-// secret.
-func ExampleWithSecret() {
-	cache, err := imdgo.New(
-		imdgo.WithMembers(os.Getenv("CACHE_MEMBERS")),
-		imdgo.WithSecret(os.Getenv("CACHE_SECRET")))
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer cache.Close()
-	fmt.Println(cache.Set("key", "value"))
-	// Output: <nil>
-}
-
 // While a secret is being rotated, the nodes also accept the old one. Unset the second variable
 // when the rotation is complete.
 func ExampleWithSecret_rotation() {

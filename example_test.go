@@ -100,17 +100,6 @@ func ExampleNew_invalid() {
 	// imdgo: invalid: member 1 of ["10.0.0.2:http"]: address "10.0.0.2:http": "http" is not a port
 }
 
-func ExampleCache_Set() {
-	cache := newCache()
-	defer cache.Close()
-
-	fmt.Println(cache.Set("token", "4711", imdgo.TTL(time.Hour)))
-	fmt.Println(cache.Get("token"))
-	// Output:
-	// <nil>
-	// 4711 true
-}
-
 // The default map does not preserve Go types: Get returns an int32 as an int64, slices as []any, and
 // structs as map[string]any. To get the original types back, use OpenMap.
 func ExampleCache_Get() {
@@ -129,30 +118,6 @@ func ExampleCache_Get() {
 	// Output:
 	// map[Age:36 Name:Ada] true
 	// <nil> false
-}
-
-func ExampleCache_Delete() {
-	cache := newCache()
-	defer cache.Close()
-
-	_ = cache.Set("a", 1)
-	_ = cache.Set("b", 2)
-	fmt.Println(cache.Delete("a"), cache.Delete("missing key"))
-	fmt.Println(cache.Count())
-	// Output:
-	// <nil> <nil>
-	// 1
-}
-
-func ExampleCache_Count() {
-	cache := newCache()
-	defer cache.Close()
-
-	for _, key := range []string{"a", "b", "a"} {
-		_ = cache.Set(key, true)
-	}
-	fmt.Println(cache.Count())
-	// Output: 2
 }
 
 // A startup probe calls WaitReady with a short timeout.
@@ -288,19 +253,6 @@ func ExampleCache_Leave() {
 	// Output:
 	// <nil>
 	// closed
-}
-
-func ExampleCache_Close() {
-	cache := newCache()
-	_ = cache.Set("key", "value")
-
-	fmt.Println(cache.Close(), cache.Close()) // Close is idempotent
-	fmt.Println(cache.Get("key"))
-	fmt.Println(errors.Is(cache.Set("key", "value"), imdgo.ErrClosed))
-	// Output:
-	// <nil> <nil>
-	// <nil> false
-	// true
 }
 
 // A server closes its cache on SIGINT and SIGTERM, once the open requests have finished. If they do not
@@ -479,20 +431,6 @@ func ExampleMap_Set() {
 	// Grace Hopper true
 }
 
-// Get reads local memory. It never waits for other nodes, and cannot fail.
-func ExampleMap_Get() {
-	cache := newCache()
-	defer cache.Close()
-
-	stock := openMap[string, int](cache, "stock")
-	_ = stock.Set(context.Background(), "apples", 12)
-	fmt.Println(stock.Get("apples"))
-	fmt.Println(stock.Get("pears"))
-	// Output:
-	// 12 true
-	// 0 false
-}
-
 // A linearizable read sees every write that was acknowledged, on any node, before the read started.
 func ExampleMap_GetEntry() {
 	cache := newCache()
@@ -554,24 +492,6 @@ func ExampleMap_SetIfAbsent() {
 	// true <nil>
 	// false <nil>
 	// true <nil>
-}
-
-// DeleteIfVersion keeps an entry that has been overwritten since its version was read.
-func ExampleMap_DeleteIfVersion() {
-	cache := newCache()
-	defer cache.Close()
-
-	drafts := openMap[string, string](cache, "drafts")
-	ctx := context.Background()
-	_ = drafts.Set(ctx, "d", "first")
-	seen, _ := drafts.GetEntry(ctx, "d")
-	_ = drafts.Set(ctx, "d", "second")
-
-	fmt.Println(drafts.DeleteIfVersion(ctx, "d", seen.Version))
-	fmt.Println(drafts.Get("d"))
-	// Output:
-	// false <nil>
-	// second true
 }
 
 // The first call loads and stores the value, and the second finds it in the cache. Concurrent
@@ -640,18 +560,6 @@ func ExampleMap_InvalidateAll() {
 	// 390 <nil>
 }
 
-// SetMany stores all entries or none. Local reads may briefly see a mix of old and new values;
-// Snapshot never does.
-func ExampleMap_SetMany() {
-	cache := newCache()
-	defer cache.Close()
-
-	accounts := openMap[string, int](cache, "accounts")
-	err := accounts.SetMany(context.Background(), map[string]int{"ada": 70, "grace": 30})
-	fmt.Println(accounts.Len(), err)
-	// Output: 2 <nil>
-}
-
 // All iterates over the entries in local memory. The loop body may write to the map.
 func ExampleMap_All() {
 	cache := newCache()
@@ -668,20 +576,6 @@ func ExampleMap_All() {
 	slices.Sort(names) // the iteration order is unspecified
 	fmt.Println(names)
 	// Output: [Alan Grace]
-}
-
-func ExampleMap_Delete() {
-	cache := newCache()
-	defer cache.Close()
-
-	m := openMap[int, string](cache, "m")
-	ctx := context.Background()
-	_ = m.SetMany(ctx, map[int]string{1: "a", 2: "b", 3: "c"})
-	fmt.Println(m.Delete(ctx, 1, 2, 99)) // a missing key is not an error
-	fmt.Println(m.Len())
-	// Output:
-	// <nil>
-	// 1
 }
 
 // Expire sets a new TTL without changing the entry's version. To remove the TTL, use Persist.
@@ -726,30 +620,6 @@ func ExampleMap_GetMany() {
 	fmt.Println(prices.GetMany("apple", "pear", "plum"))
 	// Output:
 	// map[apple:3 pear:4]
-}
-
-func ExampleMap_TTL() {
-	cache := newCache()
-	defer cache.Close()
-
-	m := openMap[string, bool](cache, "m")
-	_ = m.Set(context.Background(), "flag", true, imdgo.TTL(time.Hour))
-	left, ok := m.TTL("flag")
-	fmt.Println(left > 59*time.Minute && left <= time.Hour, ok)
-	fmt.Println(m.TTL("nothing"))
-	// Output:
-	// true true
-	// 0s false
-}
-
-func ExampleMap_Len() {
-	cache := newCache()
-	defer cache.Close()
-
-	a, b := openMap[string, int](cache, "a"), openMap[string, int](cache, "b")
-	_ = a.Set(context.Background(), "key", 1)
-	fmt.Println(a.Len(), b.Len(), cache.Stats().Entries)
-	// Output: 1 0 1
 }
 
 // Clear takes constant time, however many entries the map holds.

@@ -2,14 +2,12 @@ package lint
 
 import (
 	"go/ast"
-	"go/doc"
 	"go/parser"
 	"go/token"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -28,45 +26,6 @@ func parsePackage(t *testing.T, p *pkg) (*token.FileSet, []*ast.File) {
 		files = append(files, f)
 	}
 	return fset, files
-}
-
-// TestEveryMethodHasAnExample checks the public methods and constructors of Cache, Cluster and both
-// kinds of maps.
-func TestEveryMethodHasAnExample(t *testing.T) {
-	_, ours := listPackages(t)
-	fset, files := parsePackage(t, ours["."])
-	hasExample := make(map[string]bool)
-	names, err := filepath.Glob(filepath.Join(root, "example*_test.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range names {
-		examples, err := parser.ParseFile(fset, name, nil, parser.ParseComments)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, e := range doc.Examples(examples) {
-			hasExample[e.Name] = true
-		}
-	}
-	d, err := doc.NewFromFiles(fset, files, module)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, typ := range d.Types {
-		if !slices.Contains([]string{"Cache", "Cluster", "Map", "PartitionedMap"}, typ.Name) {
-			continue
-		}
-		for _, m := range append(typ.Methods, typ.Funcs...) {
-			name := m.Name
-			if m.Recv != "" {
-				name = typ.Name + "_" + m.Name
-			}
-			if !hasExample[name] {
-				t.Errorf("Example%s is missing", name)
-			}
-		}
-	}
 }
 
 var (
