@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -141,7 +142,7 @@ func ExampleWithClusterName() {
 
 // This example runs a three-node cluster in one process, as a test would, with a simulated network
 // and clock.
-func Example_cluster() {
+func ExampleWithNetwork() {
 	fabric, clock := imdgotest.NewNet(), imdgotest.NewClock()
 	defer fabric.Close()
 	var caches []*imdgo.Cache
@@ -299,6 +300,7 @@ func ExampleOpenPartitionedMap() {
 	// {Ada} <nil>
 }
 
+// The entry may be on another node, so Get takes a context, and reports a miss as an error.
 func ExamplePartitionedMap_Get() {
 	stock, done := newStock()
 	defer done()
@@ -345,7 +347,10 @@ func ExamplePartitionedMap_All() {
 // A cartKey identifies one item in a user's cart. All of a user's items share a partition.
 type cartKey string
 
-func (k cartKey) PartitionKey() string { return string(k[:3]) }
+func (k cartKey) PartitionKey() string {
+	user, _, _ := strings.Cut(string(k), "/")
+	return user
+}
 
 // These keys share a partition, so SetMany stores them atomically.
 func ExamplePartitionKeyer() {
@@ -384,6 +389,7 @@ func ExampleCluster_Partitions() {
 func ExampleWithZone() {
 	cache, err := imdgo.New(
 		imdgo.WithMembers("10.0.1.1", "10.0.2.1", "10.0.3.1"),
+		imdgo.WithSecret(os.Getenv("CACHE_SECRET")),
 		imdgo.WithZone("eu-central-1a"),
 		imdgo.WithReplicationFactor(3),
 		imdgo.WithPartitionCount(32), // the service may grow to many instances

@@ -839,37 +839,27 @@ func ExampleOpenInvalidationMap() {
 	// Output: Hello, Ada!
 }
 
-// filters caches the compiled regular expressions of a table.
-type filters struct {
-	*imdgo.InvalidationMap[string, *regexp.Regexp]
-	table map[string]string
-}
-
-func openFilters(cache *imdgo.Cache) filters {
-	compiled, err := imdgo.OpenInvalidationMap[string, *regexp.Regexp](cache, "filters")
-	if err != nil {
-		log.Fatal(err)
-	}
-	return filters{compiled, map[string]string{"spam": "lottery"}}
-}
-
-func (f filters) compile(_ context.Context, name string) (*regexp.Regexp, error) {
-	fmt.Println("compiling", name)
-	return regexp.Compile(f.table[name])
-}
-
 func ExampleInvalidationMap_Invalidate() {
 	cache := newCache()
 	defer cache.Close()
-	filters := openFilters(cache)
-	ctx := context.Background()
-	fmt.Println(filters.GetOrLoad(ctx, "spam", filters.compile))
 
-	filters.table["spam"] = "lottery|prize" // commit first
+	filters, err := imdgo.OpenInvalidationMap[string, *regexp.Regexp](cache, "filters")
+	if err != nil {
+		log.Fatal(err)
+	}
+	database := map[string]string{"spam": "lottery"}
+	compile := func(_ context.Context, name string) (*regexp.Regexp, error) {
+		fmt.Println("compiling", name)
+		return regexp.Compile(database[name])
+	}
+	ctx := context.Background()
+	fmt.Println(filters.GetOrLoad(ctx, "spam", compile))
+
+	database["spam"] = "lottery|prize" // commit first
 	if err := filters.Invalidate(ctx, "spam"); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(filters.GetOrLoad(ctx, "spam", filters.compile))
+	fmt.Println(filters.GetOrLoad(ctx, "spam", compile))
 	// Output:
 	// compiling spam
 	// lottery <nil>

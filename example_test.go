@@ -16,8 +16,50 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
-// Run the same program on three hosts. Each node finds its own address in the list of members.
+// Every instance of a service runs this code. Without the environment variables, it runs alone.
 func Example() {
+	cache, err := imdgo.New(
+		imdgo.WithMembers(os.Getenv("CACHE_MEMBERS")), // such as "app1,app2,app3"
+		imdgo.WithSecret(os.Getenv("CACHE_SECRET")),
+		imdgo.WithMemoryPercent(20))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer cache.Close()
+	prices, err := imdgo.OpenMap[string, int](cache, "prices", imdgo.TTL(time.Hour))
+	if err != nil {
+		log.Print(err) // log.Fatal would skip Close
+		return
+	}
+
+	database := map[string]int{"tea": 3}
+	queryPrice := func(_ context.Context, item string) (int, error) { return database[item], nil }
+	updatePrice := func(_ context.Context, item string, price int) error {
+		database[item] = price // give a real query a timeout
+		return nil
+	}
+	ctx := context.Background() // in a service, the request's context
+
+	fmt.Println(prices.GetOrLoad(ctx, "tea", queryPrice)) // a miss loads it for all instances
+
+	ctx = context.WithoutCancel(ctx)
+	err = updatePrice(ctx, "tea", 4)                      // commit to your database, and then,
+	err = errors.Join(err, prices.Invalidate(ctx, "tea")) // even after an error, remove the old price everywhere
+	if err != nil {
+		log.Print(err)
+		return
+	}
+	fmt.Println(prices.GetOrLoad(ctx, "tea", queryPrice))
+
+	fmt.Println(prices.Set(ctx, "offer", 1, imdgo.TTL(time.Minute)))
+	// Output:
+	// 3 <nil>
+	// 4 <nil>
+	// <nil>
+}
+
+// The original API has one untyped map. Run the same program on three hosts: each finds its own address in the list.
+func Example_originalAPI() {
 	store, err := imdgo.New(
 		imdgo.WithMembers("192.168.10.1", "192.168.10.2", "192.168.10.3"),
 		imdgo.WithSecret(os.Getenv("CACHE_SECRET")))
@@ -162,7 +204,7 @@ func ExampleCache_Stats() {
 
 // A server closes its cache on SIGINT and SIGTERM, once the open requests have finished. If they do not
 // finish in time, it exits without Close.
-func ExampleCache_Close_server() {
+func ExampleCache_Close() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	cache, err := imdgo.New(imdgo.WithMembers("app1", "app2", "app3"), imdgo.WithSecret(os.Getenv("CACHE_SECRET")))
@@ -236,6 +278,7 @@ func ExampleTTL_none() {
 func ExampleWithMemoryPercent() {
 	cache, err := imdgo.New(
 		imdgo.WithMembers("cache-1.internal", "cache-2.internal", "cache-3.internal"),
+		imdgo.WithSecret(os.Getenv("CACHE_SECRET")),
 		imdgo.WithMemoryPercent(30))
 	if err != nil {
 		log.Fatal(err)
