@@ -25,7 +25,7 @@ type recording struct {
 var recordings = []recording{
 	{"service-numbers", "the service with a database, in about 15 minutes", serviceRuns, "service.json", "service.svg",
 		report.ServiceBlock, report.ServiceSummary},
-	{"fault-numbers", "that service during faults, in about 10 minutes", faultRuns, "faults.json", "",
+	{"fault-numbers", "that service during faults, in about 20 minutes", faultRuns, "faults.json", "",
 		report.FaultBlock, report.FaultSummary},
 	{"numbers", "the other cases of the READMEs, in 12 to 20 minutes", mainRuns, "numbers.json", "",
 		report.MainBlock, report.Summary},
@@ -45,6 +45,7 @@ var serviceRuns = []string{
 var faultRuns = []string{
 	"-cases fault -rounds 3 -systems redis -caches imdgo,otter-pubsub,otter",
 	"-cases fault -rounds 1 -systems imdgo-secret -caches " + brokenCache,
+	"-cases healing -rounds 1 -systems redis -caches imdgo,otter-pubsub",
 }
 
 // mainRuns must take at most 20 minutes together, so only the cases in the table of the project's README get ten

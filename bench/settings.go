@@ -78,6 +78,8 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	flags.DurationVar(&o.Idle, "idle", 10*time.Second, "how long to measure an idle cluster")
 	flags.DurationVar(&o.Serve, "serve", 15*time.Second, "how long to load one instance of the HTTP service")
 	flags.DurationVar(&o.FaultTime, "fault-time", 70*time.Second, "how long to observe the service after a fault")
+	flags.DurationVar(&o.HealTime, "heal-time", readthrough.FaultWorkload.TTL+10*time.Second,
+		"how long to observe the service in the case healing")
 	flags.IntVar(&o.Rate, "rate", 2000, "requests per second in the case service")
 	flags.StringVar(&o.Dir, "dir", "", "parent of the nodes' directories; an in-memory file system if empty")
 	flags.StringVar(&o.Profiles, "profiles", "profiles", "the directory for profiles")
@@ -125,6 +127,7 @@ func applyQuickMode(o *suite.Options) {
 	o.Idle = min(o.Idle, 3*time.Second)
 	o.Serve = time.Second
 	o.FaultTime = 4 * time.Second
+	o.HealTime = 4 * time.Second
 	o.Rate = 200
 }
 
@@ -135,8 +138,9 @@ func (s *settings) check(rest []string) error {
 		return fmt.Errorf("unexpected argument %q", rest[0])
 	case o.Rounds < 1:
 		return fmt.Errorf("-rounds %d: must be at least 1", o.Rounds)
-	case o.Duration <= 0 || o.Idle <= 0 || o.FaultTime <= 0:
-		return fmt.Errorf("-duration %v, -idle %v, -fault-time %v: must be positive", o.Duration, o.Idle, o.FaultTime)
+	case o.Duration <= 0 || o.Idle <= 0 || o.FaultTime <= 0 || o.HealTime <= 0:
+		return fmt.Errorf("-duration %v, -idle %v, -fault-time %v, -heal-time %v: must be positive", o.Duration, o.Idle,
+			o.FaultTime, o.HealTime)
 	case o.Serve <= 0 || o.Rate < 1:
 		return fmt.Errorf("-serve %v, -rate %d: must be positive", o.Serve, o.Rate)
 	case o.Products < 1000:
@@ -228,7 +232,8 @@ func (s settings) allSteps() []settings {
 // database does not: it has a single Redis server.
 func (s settings) hasClusters() bool {
 	isOther := func(name string) bool {
-		return name != report.FaultCase && !strings.HasPrefix(name+"/", report.DatabasePrefix)
+		isFault := name == report.FaultCase || name == report.HealingCase
+		return !isFault && !strings.HasPrefix(name+"/", report.DatabasePrefix)
 	}
 	return len(s.options.Cases) == 0 || slices.ContainsFunc(s.options.Cases, isOther)
 }

@@ -89,6 +89,11 @@ func MeasureFaults(ctx context.Context, m Measurement) (map[Fault]FaultResult, e
 	return results, services.Wait()
 }
 
+// MeasureHealing is like [MeasureFaults], but runs only the service with [WriterKilled].
+func MeasureHealing(ctx context.Context, m Measurement) (FaultResult, error) {
+	return measureFault(ctx, m, WriterKilled, func() {})
+}
+
 func measureFault(ctx context.Context, m Measurement, fault Fault, awaitOthers func()) (r FaultResult, err error) {
 	var d deployment
 	defer func() { err = errors.Join(err, d.stop()) }()

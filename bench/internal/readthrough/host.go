@@ -26,6 +26,12 @@ func (*Host) Measure(m Measurement, r *Result) (err error) {
 	return err
 }
 
+// MeasureHealing calls [MeasureHealing].
+func (*Host) MeasureHealing(m Measurement, r *FaultResult) (err error) {
+	*r, err = MeasureHealing(context.Background(), m)
+	return err
+}
+
 // MeasureFaults calls [MeasureFaults].
 func (*Host) MeasureFaults(m Measurement, r *map[Fault]FaultResult) (err error) {
 	*r, err = MeasureFaults(context.Background(), m)

@@ -5,6 +5,9 @@ import "fmt"
 // FaultCase is the case in which the processes of the service with a database fail.
 const FaultCase = "fault"
 
+// HealingCase observes a writer's death for longer than the TTL, so that every cache stops serving the old values.
+const HealingCase = "healing"
+
 var faults = []struct{ name, label string }{
 	{FaultCase + "/none", "Nothing fails"},
 	{FaultCase + "/writer", "A writer dies between its commit and its invalidation"},
@@ -28,6 +31,23 @@ func (r *Report) faultTable() table {
 		return []string{r.formatStaleReads(name, cache), r.formatRange(name, cache, LongestStale), persisting,
 			r.formatRange(name, cache, TotalQueries), r.formatRange(name, cache, ExtraQueries)}
 	})
+	return t
+}
+
+func (r *Report) healingTable() table {
+	t := table{
+		title:   "A lost invalidation, until it heals",
+		caption: "One round, in which a writer dies between its commit and its invalidation.",
+		header:  []string{"", "stale reads", "an old value was served for", "until the end"},
+	}
+	for _, cache := range r.systems(HealingCase) {
+		persisted := "no"
+		if stillStale, _ := r.Lookup(HealingCase, cache, StillStale); stillStale > 0 {
+			persisted = "yes"
+		}
+		t.rows = append(t.rows, []string{cache, r.formatStaleReads(HealingCase, cache),
+			r.formatMedian(HealingCase, cache, LongestStale), persisted})
+	}
 	return t
 }
 

@@ -16,7 +16,7 @@ type table struct {
 
 // tables returns all non-empty tables.
 func (r *Report) tables() (all []table) {
-	all = append(all, r.latencyTable(), r.costTable(), r.faultTable(), r.faultLatencyTable())
+	all = append(all, r.latencyTable(), r.costTable(), r.faultTable(), r.healingTable(), r.faultLatencyTable())
 	all = append(all, r.queriesTable(), r.incidentTable())
 	all = append(all, r.loadTable("set", "Writes", "One entry per call, no TTL."))
 	all = append(all, r.loadTable("get", "Local reads",

@@ -32,6 +32,7 @@ type Options struct {
 	Idle       time.Duration // how long an idle cluster is measured
 	Serve      time.Duration // how long a single instance of the HTTP service receives requests
 	FaultTime  time.Duration // how long the service with a database is observed after a fault
+	HealTime   time.Duration // the same in the case healing
 	Rate       int           // HTTP requests per second
 	Profiles   string        // directory for profiles
 	CPUProfile bool
