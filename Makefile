@@ -38,9 +38,15 @@ MODULES      := bench contrib/otel contrib/prometheus examples/catalog examples/
 MODULE_NAMES := $(notdir $(MODULES))
 MODULE_DIR    = $(filter $* %/$*,$(MODULES))
 
+# bench takes minutes to compile, and rarely changes, so only ci-release checks it.
+ROUTINE_MODULES := $(filter-out bench,$(MODULE_NAMES))
+
+# The timeout is part of the key in Go's result cache, so test/root reuses results of test only if theirs are equal.
+TEST_TIMEOUT := 30m
+
 .PHONY: help
 help: ## List the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9.-]+:.*## / { printf "  %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 .PHONY: test-short
 test-short: ## Run the unit tests
@@ -48,17 +54,21 @@ test-short: ## Run the unit tests
 
 .PHONY: test
 test: ## Run the unit tests, and cluster tests of every feature
-	go test ./...
+	go test -timeout $(TEST_TIMEOUT) ./...
 
-.PHONY: test-long test/root test/nextversion $(MODULE_NAMES:%=test/%)
-test-long: test/root test/nextversion $(MODULE_NAMES:%=test/%) ## Run all tests, in all modules
+.PHONY: test-long test/root test/nextversion test/numbers $(MODULE_NAMES:%=test/%)
+test-long: test/root test/nextversion test/numbers $(ROUTINE_MODULES:%=test/%) ## Also run the long tests, and those of the nested modules
 
 test/root:
-	IMDGO_LONG=1 go test -timeout 30m ./...
+	IMDGO_LONG=1 go test -timeout $(TEST_TIMEOUT) ./...
 
 test/nextversion:
 	go vet -tags nextversion ./internal/manage ./fsm
 	go test -tags nextversion -run 'NextVersion|Golden|LaterVersion' ./fsm
+
+# Checks the README's numbers against the results of the benchmark.
+test/numbers:
+	go -C bench test -count=1 ./internal/report
 
 $(filter-out test/system,$(MODULE_NAMES:%=test/%)): test/%:
 	go -C $(MODULE_DIR) test $(TEST_FLAGS) ./...
@@ -67,7 +77,6 @@ $(filter-out test/system,$(MODULE_NAMES:%=test/%)): test/%:
 test/catalog: TEST_FLAGS := -count=1
 
 .PHONY: test/compat/newest
-test/compat: test/compat/newest
 test/compat/newest:
 	go -C test/compat test -modfile=newest.mod .
 
@@ -80,9 +89,16 @@ test/system: $(SUITES)
 $(SUITES):
 	go -C $@ test -count=1 $(TEST_FLAGS) ./...
 
+# Each of these tests compiles a patched copy of imdgo.
+PATCHED_UPGRADES := UpgradeWaitsForEveryVoter|MemberMissesUpgrade|ChangedEntryCostIsDetected
+
+.PHONY: test/system/upgrade/patched
+test/system/upgrade/patched:
+	go -C test/system/upgrade test -count=1 -timeout $(TEST_TIMEOUT) -parallel 4 -run '$(PATCHED_UPGRADES)'
+
 test/system/chaos:   TEST_FLAGS := -tags chaos
 test/system/docs:    TEST_FLAGS := -vet=off
-test/system/upgrade: TEST_FLAGS := -parallel 4
+test/system/upgrade: TEST_FLAGS := -parallel 4 -skip '$(PATCHED_UPGRADES)'
 test/system/lint:    export IMDGO_LONG := 1
 
 test/system/chaos: test/slowdisk
@@ -90,7 +106,7 @@ test/slowdisk:
 	go test -tags chaos -run 'SlowDisk|BlockedStateMachine|StalePlacementTable|NonVoterLeader' ./test/integration
 
 .PHONY: lint lint/rules lint/root lint/workflows $(MODULE_NAMES:%=lint/%)
-lint: lint/rules lint/root lint/workflows $(MODULE_NAMES:%=lint/%) ## Check the project's rules, and run the linters
+lint: lint/rules lint/root lint/workflows $(ROUTINE_MODULES:%=lint/%) ## Check the project's rules, and run the linters
 
 lint/rules:
 	go -C test/system test -count=1 ./lint
@@ -161,7 +177,7 @@ endif
 BENCH_FLAGS := -quick
 
 .PHONY: bench
-bench: ## Compare imdgo with other caches; bench/README.md lists the BENCH_FLAGS that rewrite the README
+bench: ## Compare imdgo with other caches; bench/README.md lists the BENCH_FLAGS that rewrite its results
 	go -C bench run . $(BENCH_FLAGS)
 
 # By default the database is built from a pinned version of its source, so the result is
@@ -197,6 +213,10 @@ cross-vet: ## The same with go vet, which compiles everything and takes ten time
 test-386: ## Run the tests that need a 32-bit int; needs Linux on x86
 	GOARCH=386 go test -vet=off -run On32Bits ./admin ./internal/encoding/command ./internal/transport/rpc ./internal/raft/raftrpc
 
+.PHONY: test-go1.25
+test-go1.25: ## Run the tests with the oldest supported release of Go
+	GOTOOLCHAIN=go1.25.14 go test -timeout $(TEST_TIMEOUT) ./...
+
 LAST_RELEASE = $(shell git tag --merged HEAD --sort=-version:refname | grep -E '^v1\.[0-9]+\.[0-9]+$$' | head -1)
 
 .PHONY: apidiff
@@ -206,3 +226,15 @@ apidiff: $(if $(LAST_RELEASE),$(APIDIFF)) ## Check that the public API is compat
 .PHONY: ci
 ci: ## Run everything that must pass before a merge
 	.ci/run
+
+RELEASE_CHECKS := test/bench lint/bench test/compat/newest test/system/upgrade/patched cross fuzz test-386 test-go1.25 \
+	race-long
+
+.PHONY: ci-release
+ci-release: ## Run the slow checks that ci omits: every night, and before a release
+	@for target in $(RELEASE_CHECKS); do \
+		SECONDS=0; \
+		if $(MAKE) --no-print-directory $$target; then mark=✓; else mark=✗ failed+=" $$target"; fi; \
+		echo "$$mark make $$target ($$SECONDS s)"; \
+	done; \
+	if [[ -n $$failed ]]; then echo "✗ failed:$$failed" >&2; exit 1; fi

@@ -12,23 +12,21 @@ jobs:
   make:
     name: ${{ matrix.name }}
     runs-on: ubuntu-latest
-    timeout-minutes: 120
+    timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
         include:
           - name: long tests
             command: IMDGO_NGINX=required make test-long
-          - name: long tests under the race detector
-            command: make race-long
+          - name: release checks
+            command: make ci-release
           - name: chaos # root may create the namespaces and disks of the real clusters
             command: sudo env "PATH=$PATH" make chaos CHAOS_TIME=30m CHAOS_SEED="${GITHUB_RUN_NUMBER}00000"
           - name: soak
             command: IMDGO_SOAK=1 go test -v -timeout 1h -run '^TestSoak$' ./test/integration
           - name: fuzzing and vulnerabilities
             command: make -k vuln fuzz VULNDB= FUZZ_TIME=1m
-          - name: Go 1.25
-            command: GOTOOLCHAIN=go1.25.14 make test
           - name: other platforms
             command: make cross-vet
     steps:
@@ -43,6 +41,8 @@ jobs:
       - name: install PostgreSQL # the tests start their own server
         if: matrix.name == 'long tests'
         run: ls /usr/lib/postgresql/*/bin/initdb || { sudo apt-get update && sudo apt-get install -y postgresql; }
+      - run: sudo apt-get update && sudo apt-get install -y redis-server
+        if: matrix.name == 'release checks'
       - run: sudo .ci/install-promtool
         if: matrix.name == 'long tests'
       - run: ${{ matrix.command }}

@@ -21,7 +21,7 @@ jobs:
       matrix:
         targets:
           - lint apidiff cross
-          - test-short test
+          - test
           - race
           - test-386
           - checkptr
