@@ -2,11 +2,14 @@ package main
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/inelpandzic/imdgo"
 )
 
 func TestMain(m *testing.M) {
@@ -68,5 +71,24 @@ at 2 s, node 1 has a live heap of 120 MiB, but accounts for 100 MiB
 at 2 s, the goroutines have grown from 300 to 400`
 	if got != want {
 		t.Errorf("got violations\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestSizesOfADataDirectory(t *testing.T) {
+	dir := t.TempDir()
+	cache, err := imdgo.New(imdgo.WithDataDir(dir))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cache.Close()
+	const written = 500_000
+	setErr := cache.Set("key", make([]byte, written))
+	disk, diskErr := dirSize(dir)
+	mapped, mappedErr := mappedSize(dir)
+	if err := errors.Join(setErr, diskErr, mappedErr); err != nil {
+		t.Fatal(err)
+	}
+	if disk < written || mapped == 0 || mapped > disk {
+		t.Errorf("got %d bytes on disk and %d mapped, want at least %d, and a part of them", disk, mapped, written)
 	}
 }

@@ -31,7 +31,7 @@ func (r *results) plot(path string) error {
 	if len(r.rows) == 0 {
 		return errors.New("no samples to plot")
 	}
-	memory := r.newPanel("Resident memory in MiB, with the default GOGC")
+	memory := r.newPanel("Resident memory in MiB, with the default GOGC and without mapped logs")
 	goroutines := r.newPanel("Goroutines, including calls in flight")
 	disk := r.newPanel("Data directory in MiB")
 	for i := range nodes {
