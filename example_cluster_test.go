@@ -122,7 +122,7 @@ func ExampleCluster_Drop() {
 }
 
 // A node of the cluster "staging" is misconfigured with the members of "production". The nodes
-// reject each other, and the error of WaitReady names both clusters.
+// reject each other, so the new one never becomes ready.
 func ExampleWithClusterName() {
 	network := imdgotest.NewNet()
 	defer network.Close()
@@ -194,7 +194,8 @@ func ExampleWithClientMode() {
 	defer service.Close()
 	fmt.Println(served.GetOrLoad(ctx, "tea", query))
 
-	_, prices := open(imdgo.WithMembers(service.Cluster().Members()[0].Address), imdgo.WithClientMode())
+	client, prices := open(imdgo.WithMembers(service.Cluster().Members()[0].Address), imdgo.WithClientMode())
+	defer client.Close()
 	db["tea"] = 4
 	if err := prices.Invalidate(ctx, "tea"); err != nil {
 		log.Fatal(err) // nothing will retry it

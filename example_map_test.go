@@ -105,7 +105,6 @@ func ExampleOpenMap_mismatch() {
 	// true
 }
 
-// A key can be of any type that satisfies Key, including named string and integer types.
 func ExampleMap_Set() {
 	cache := newCache()
 	defer cache.Close()
@@ -205,30 +204,6 @@ func ExampleMap_GetOrLoad() {
 	// 42 <nil>
 }
 
-// This is the pattern for caching a database: read with GetOrLoad, and call Invalidate after each
-// commit.
-func ExampleMap_Invalidate() {
-	cache := newCache()
-	defer cache.Close()
-
-	// The TTL bounds the staleness if the process dies before its invalidation is applied.
-	prices := openMap[string, int](cache, "prices", imdgo.TTL(time.Hour))
-	database := map[string]int{"tea": 350}
-	load := func(_ context.Context, item string) (int, error) { return database[item], nil }
-
-	ctx := context.Background()
-	fmt.Println(prices.GetOrLoad(ctx, "tea", load))
-
-	database["tea"] = 390 // commit first
-	if err := prices.Invalidate(ctx, "tea"); err != nil {
-		log.Fatal(err) // an unavailable cluster is not an error
-	}
-	fmt.Println(prices.GetOrLoad(ctx, "tea", load))
-	// Output:
-	// 350 <nil>
-	// 390 <nil>
-}
-
 // InvalidateAll flushes a map, even if the request that changed its source has been canceled.
 func ExampleMap_InvalidateAll() {
 	cache := newCache()
@@ -282,22 +257,11 @@ func ExampleMap_Expire() {
 	left, _ := sessions.TTL("s-1")
 	fmt.Println(found, err, left.Round(time.Minute))
 
+	found, err = sessions.Persist(ctx, "s-1")
+	left, _ = sessions.TTL("s-1")
+	fmt.Println(found, err, left) // 0 means that the entry does not expire
 	// Output:
 	// true <nil> 1h0m0s
-}
-
-func ExampleMap_Persist() {
-	cache := newCache()
-	defer cache.Close()
-
-	sessions := openMap[string, Session](cache, "sessions", imdgo.OnlyCopy())
-	ctx := context.Background()
-	_ = sessions.Set(ctx, "s-1", Session{User: "Ada"}, imdgo.TTL(time.Minute))
-
-	found, err := sessions.Persist(ctx, "s-1")
-	ttl, _ := sessions.TTL("s-1")
-	fmt.Println(found, err, ttl) // 0 means that the entry does not expire
-	// Output:
 	// true <nil> 0s
 }
 
@@ -461,7 +425,7 @@ func ExampleMap_Watch() {
 	defer cache.Close()
 
 	ctx := context.Background()
-	flags := openMap[string, bool](cache, "flags")
+	flags := openMap[string, bool](cache, "flags", imdgo.OnlyCopy())
 	go flags.Set(ctx, "dark", true) // on any instance
 
 	var rules atomic.Value
@@ -575,23 +539,23 @@ func ExampleTTLFunc() {
 	// cached for 5m0s
 }
 
-// Sessions cannot be reloaded, so they must survive a release that adds a field.
+// With the same version, entries survive a release that adds a field. Another version hides them.
 func ExampleSchemaVersion() {
 	cache := newCache()
 	defer cache.Close()
 
-	type oldSession struct{ User string }
-	type session struct {
+	type oldProfile struct{ User string }
+	type profile struct {
 		User string
-		Cart []string
+		Tags []string
 	}
-	previousRelease := openMap[string, oldSession](cache, "sessions", imdgo.SchemaVersion(1))
-	if err := previousRelease.Set(context.Background(), "7f3a", oldSession{"ada"}); err != nil {
+	previousRelease := openMap[string, oldProfile](cache, "profiles", imdgo.SchemaVersion(1))
+	if err := previousRelease.Set(context.Background(), "7f3a", oldProfile{"ada"}); err != nil {
 		log.Fatal(err)
 	}
 
-	fmt.Println(openMap[string, session](cache, "sessions", imdgo.SchemaVersion(1)).Get("7f3a"))
-	fmt.Println(openMap[string, session](cache, "sessions", imdgo.SchemaVersion(2)).Get("7f3a"))
+	fmt.Println(openMap[string, profile](cache, "profiles", imdgo.SchemaVersion(1)).Get("7f3a"))
+	fmt.Println(openMap[string, profile](cache, "profiles", imdgo.SchemaVersion(2)).Get("7f3a"))
 	// Output:
 	// {ada []} true
 	// { []} false

@@ -108,7 +108,10 @@ func ExampleNew_config() {
 	_ = store.Set("my-key", 42)
 	val, _ := store.Get("my-key")
 	fmt.Printf("%v, as %T\n", val, val)
-	// Output: 42, as int
+	fmt.Println(store.Count(), store.Delete("my-key"), store.Count())
+	// Output:
+	// 42, as int
+	// 1 <nil> 0
 }
 
 // This example shows typical options for a production service.
@@ -116,8 +119,6 @@ func ExampleNew_options() {
 	cache, err := imdgo.New(
 		imdgo.WithClusterName("production"),
 		imdgo.WithMembers("cache-1.internal", "cache-2.internal", "cache-3.internal:7000"),
-		imdgo.WithBindAddr(":6701"),
-		imdgo.WithAdvertiseAddr("cache-1.internal"),
 		imdgo.WithSecret(os.Getenv("CACHE_SECRET")),
 		imdgo.WithDefaultTTL(10*time.Minute),
 		imdgo.WithTimeout(2*time.Second),
