@@ -19,8 +19,8 @@ jobs:
         include:
           - name: long tests
             command: IMDGO_NGINX=required make test-long
-          - name: release checks
-            command: make ci-release
+          - name: release checks # root may create the namespaces of the benchmarks
+            command: sudo env "PATH=$PATH" make ci-release
           - name: chaos # root may create the namespaces and disks of the real clusters
             command: sudo env "PATH=$PATH" make chaos CHAOS_TIME=30m CHAOS_SEED="${GITHUB_RUN_NUMBER}00000"
           - name: soak
