@@ -219,17 +219,19 @@ func TestWritesWaitForTheFirstLeader(t *testing.T) {
 	})
 }
 
-// Writes on the survivor block for 3 to 7 s, and then fail immediately. The cluster recovers when the others restart.
+// Writes on the survivor block for 2.5 to 7 s, and then fail immediately. The cluster recovers when the others restart.
 func TestSurvivorOfALostQuorum(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	for name, test := range map[string]struct {
 		nodes                  int
 		leads, silent, durable bool
-		want                   any // the entry after the recovery
+		inElection             bool // the second node dies during the election that the leader's death causes
+		want                   any  // the entry after the recovery
 	}{
 		"the leader of three":     {nodes: 3, leads: true},
 		"a follower of three":     {nodes: 3},
+		"during an election":      {nodes: 3, inElection: true},
 		"two machines are lost":   {nodes: 3, silent: true},
 		"three, with directories": {nodes: 3, durable: true, want: "v"},
 		"one of two":              {nodes: 2, want: "v"},
@@ -250,14 +252,26 @@ func TestSurvivorOfALostQuorum(t *testing.T) {
 				if test.silent {
 					c.Isolate(survivor.Name)
 				}
+				if test.inElection {
+					slowLinks(c, 5*time.Millisecond)
+				}
+				start := time.Now()
 				for _, n := range others {
 					c.Kill(n.Name)
+					for test.inElection && survivor.Cache.Stats().Leader != "" && time.Since(start) < time.Second {
+						time.Sleep(time.Millisecond)
+					}
 				}
 
-				start := time.Now()
+				// The wait of 2.5 s starts when the node forgets its leader. Only an election makes that immediate.
+				least := 3 * time.Second
+				mayStartElection := test.nodes == 3 && !test.leads && !test.silent
+				if mayStartElection {
+					least = 2500 * time.Millisecond
+				}
 				err := survivor.Cache.Set("first", "v")
-				if took := time.Since(start); err == nil || took < 3*time.Second || took > 7*time.Second {
-					t.Errorf("the first write returned %v after %v, want an error after 3 to 7 s", err, took)
+				if took := time.Since(start); err == nil || took < least || took > 7*time.Second {
+					t.Errorf("the first write returned %v after %v, want an error after %v to 7s", err, took, least)
 				}
 				wantFasterThan(t, 0, func() { wantErr(t, survivor.Cache.Set("second", "v"), imdgo.ErrNoLeader) })
 				wantGet(t, "k", "v", survivor)
