@@ -16,53 +16,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// slowCluster starts a cluster with link delays of up to 10 ms. Without delays, all steps of a write would
-// happen at the same instant in a bubble, and no fault could occur between them.
-func slowCluster(t *testing.T, size int, random *rand.Rand, opts ...imdgotest.Option) *imdgotest.Cluster {
-	c := imdgotest.NewCluster(t, size, opts...)
-	delayLinks(c, 10*time.Millisecond, random)
-	return c
-}
-
-// delayLinks gives each link a random delay of up to maxDelay.
-func delayLinks(c *imdgotest.Cluster, maxDelay time.Duration, random *rand.Rand) {
-	nodes := c.Nodes()
-	for i, a := range nodes {
-		for _, b := range nodes[:i] {
-			c.Delay(a.Name, b.Name, time.Duration(random.Int64N(int64(maxDelay))))
-		}
-	}
-}
-
-// sleepRandom sleeps for a random time up to d.
-func sleepRandom(random *rand.Rand, d time.Duration) {
-	time.Sleep(1 + time.Duration(random.Int64N(int64(d))))
-}
-
-// startWorkers starts perNode goroutines for each node, which call work repeatedly until stop is called.
-func startWorkers(t *testing.T, c *imdgotest.Cluster, perNode int, random *rand.Rand,
-	work func(node string, id int, random *rand.Rand)) (stop func()) {
-	var running sync.WaitGroup
-	var stopped atomic.Bool
-	for i, n := range c.Nodes() {
-		for j := range perNode {
-			id, seed := i*perNode+j, random.Uint64()
-			running.Go(func() {
-				own := rand.New(rand.NewPCG(seed, 0))
-				for !stopped.Load() {
-					work(n.Name, id, own)
-					sleepRandom(own, 100*time.Millisecond)
-				}
-			})
-		}
-	}
-	return func() {
-		t.Helper()
-		stopped.Store(true)
-		running.Wait()
-	}
-}
-
 // injectFaults repeatedly kills or isolates a node, usually the leader, or disrupts its links. The cluster
 // recovers between rounds.
 func injectFaults(c *imdgotest.Cluster, rounds int, random *rand.Rand) {
@@ -112,19 +65,6 @@ func cutRandomLinks(c *imdgotest.Cluster, victim string, random *rand.Rand) {
 			c.Cut(victim, other.Name)
 		}
 	}
-}
-
-// isUnknownOutcome reports whether the outcome of a write is unknown. It fails the test if the error is
-// not one of those that faults can cause.
-func isUnknownOutcome(t *testing.T, err error) bool {
-	switch {
-	case errors.Is(err, imdgo.ErrUnknownOutcome):
-		return true
-	case errors.Is(err, imdgo.ErrNoLeader), errors.Is(err, imdgo.ErrTimeout), errors.Is(err, imdgo.ErrClosed):
-	default:
-		t.Errorf("unexpected error: %v", err)
-	}
-	return false
 }
 
 // Each acknowledged increment is applied exactly once, an increment with an unknown outcome at most once,

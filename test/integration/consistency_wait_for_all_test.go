@@ -19,62 +19,6 @@ import (
 // farDelay is the one-way delay between the leader and the reader of a farCluster.
 const farDelay = 20 * time.Millisecond
 
-// A farCluster has a reader that is far from the leader, so that no commit waits for it.
-type farCluster struct {
-	*imdgotest.Cluster
-	t                      *testing.T
-	leader, writer, reader string
-}
-
-func runFar(t *testing.T, name string, nodes int, test func(*testing.T, *farCluster), opts ...imdgotest.Option) {
-	t.Run(name, func(t *testing.T) {
-		t.Parallel()
-		synctest.Test(t, func(t *testing.T) {
-			c := &farCluster{Cluster: imdgotest.NewCluster(t, nodes, opts...), t: t}
-			c.leader = c.Leader().Name
-			c.writer = c.Followers()[0].Name
-			c.reader = c.Followers()[1].Name
-			ok(t, c.on(c.writer).Set(ctx, "first", 0))
-			time.Sleep(2 * time.Second)
-			c.Delay(c.leader, c.reader, farDelay)
-			test(t, c)
-			c.Heal()
-		})
-	})
-}
-
-// on opens a map in which each entry has its key as a tag.
-func (c *farCluster) on(node string, opts ...imdgo.MapOption) *imdgo.Map[string, int] {
-	tags := imdgo.TagsFunc(func(key string, _ int) []string { return []string{key} })
-	return open[string, int](c.t, c.Node(node).Cache, "m", append(opts, tags)...)
-}
-
-// invalidations returns the three ways to invalidate the key "k" on a node.
-func (c *farCluster) invalidations(node string) map[string]func() error {
-	m := c.on(node)
-	return map[string]func() error{
-		"Invalidate":     func() error { return m.Invalidate(ctx, "k") },
-		"InvalidateAll":  func() error { return m.InvalidateAll(ctx) },
-		"InvalidateTags": func() error { return c.Node(node).Cache.InvalidateTags(ctx, "k") },
-	}
-}
-
-// invalidate returns how long an invalidation takes on a node.
-func (c *farCluster) invalidate(node string) time.Duration {
-	c.t.Helper()
-	start := time.Now()
-	ok(c.t, c.on(node).Invalidate(ctx, "k"))
-	return time.Since(start)
-}
-
-// wantReaderAwaited checks that the writer's next write waits for the reader.
-func (c *farCluster) wantReaderAwaited() {
-	c.t.Helper()
-	sum, err := c.on(c.writer, imdgo.WaitForAll()).Increment(ctx, "count", 1)
-	ok(c.t, err)
-	wantResults(c.t, result(c.on(c.reader).Get("count")), result(sum, true))
-}
-
 func TestNoNodeServesAnInvalidatedValue(t *testing.T) {
 	t.Parallel()
 	runFar(t, "an entry", 3, func(t *testing.T, c *farCluster) {

@@ -107,19 +107,6 @@ func visible[V any](t *testing.T, m mapOf[V]) (n int) {
 	return n
 }
 
-// checkSpecs checks specs on one cluster per kind of map. Each spec gets its own map.
-func checkSpecs(t *testing.T, specs []spec, opts ...imdgo.Option) {
-	forEachKind(t, "statements", func(t *testing.T, s *fixture) {
-		s.start(t, imdgotest.WithCacheOptions(opts...))
-		for _, spec := range specs {
-			s.name = spec.name
-			if spec.check(t, s); t.Failed() {
-				t.Fatalf("spec failed: %s", spec.name)
-			}
-		}
-	})
-}
-
 func wantReload[Old any, New comparable](t *testing.T, s *fixture, old Old, want New) {
 	t.Helper()
 	ok(t, openOn[Old](t, s, "n1").Set(ctx, "k", old))

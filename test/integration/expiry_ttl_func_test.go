@@ -35,10 +35,6 @@ func minutesLeft[V any](m mapOf[V], keys ...string) string {
 	return strings.Join(all, " ")
 }
 
-func loadsValue[V any](v V, err error) func(context.Context, string) (V, error) {
-	return func(context.Context, string) (V, error) { return v, err }
-}
-
 func updatesTo(v int) func(int, bool) (int, error) {
 	return func(int, bool) (int, error) { return v, nil }
 }

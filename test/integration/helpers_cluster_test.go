@@ -5,9 +5,11 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -215,5 +217,185 @@ func wantResolved(t *testing.T, c *imdgotest.Cluster, d time.Duration, names ...
 		if found := problemsNamed(n.Cache, names...); len(found) > 0 {
 			t.Errorf("after %v, %s still reports %+v", d, n.Name, found)
 		}
+	}
+}
+
+func nodeAddr(c *imdgo.Cache) string {
+	addr, _, _ := strings.Cut(c.Stats().NodeID, "/")
+	return addr
+}
+
+// slowCluster starts a cluster with link delays of up to 10 ms. Without delays, all steps of a write would
+// happen at the same instant in a bubble, and no fault could occur between them.
+func slowCluster(t *testing.T, size int, random *rand.Rand, opts ...imdgotest.Option) *imdgotest.Cluster {
+	c := imdgotest.NewCluster(t, size, opts...)
+	delayLinks(c, 10*time.Millisecond, random)
+	return c
+}
+
+// delayLinks gives each link a random delay of up to maxDelay.
+func delayLinks(c *imdgotest.Cluster, maxDelay time.Duration, random *rand.Rand) {
+	nodes := c.Nodes()
+	for i, a := range nodes {
+		for _, b := range nodes[:i] {
+			c.Delay(a.Name, b.Name, time.Duration(random.Int64N(int64(maxDelay))))
+		}
+	}
+}
+
+// A farCluster has a reader that is far from the leader, so that no commit waits for it.
+type farCluster struct {
+	*imdgotest.Cluster
+	t                      *testing.T
+	leader, writer, reader string
+}
+
+func runFar(t *testing.T, name string, nodes int, test func(*testing.T, *farCluster), opts ...imdgotest.Option) {
+	t.Run(name, func(t *testing.T) {
+		t.Parallel()
+		synctest.Test(t, func(t *testing.T) {
+			c := &farCluster{Cluster: imdgotest.NewCluster(t, nodes, opts...), t: t}
+			c.leader = c.Leader().Name
+			c.writer = c.Followers()[0].Name
+			c.reader = c.Followers()[1].Name
+			ok(t, c.on(c.writer).Set(ctx, "first", 0))
+			time.Sleep(2 * time.Second)
+			c.Delay(c.leader, c.reader, farDelay)
+			test(t, c)
+			c.Heal()
+		})
+	})
+}
+
+// on opens a map in which each entry has its key as a tag.
+func (c *farCluster) on(node string, opts ...imdgo.MapOption) *imdgo.Map[string, int] {
+	tags := imdgo.TagsFunc(func(key string, _ int) []string { return []string{key} })
+	return open[string, int](c.t, c.Node(node).Cache, "m", append(opts, tags)...)
+}
+
+// invalidations returns the three ways to invalidate the key "k" on a node.
+func (c *farCluster) invalidations(node string) map[string]func() error {
+	m := c.on(node)
+	return map[string]func() error{
+		"Invalidate":     func() error { return m.Invalidate(ctx, "k") },
+		"InvalidateAll":  func() error { return m.InvalidateAll(ctx) },
+		"InvalidateTags": func() error { return c.Node(node).Cache.InvalidateTags(ctx, "k") },
+	}
+}
+
+// invalidate returns how long an invalidation takes on a node.
+func (c *farCluster) invalidate(node string) time.Duration {
+	c.t.Helper()
+	start := time.Now()
+	ok(c.t, c.on(node).Invalidate(ctx, "k"))
+	return time.Since(start)
+}
+
+// wantReaderAwaited checks that the writer's next write waits for the reader.
+func (c *farCluster) wantReaderAwaited() {
+	c.t.Helper()
+	sum, err := c.on(c.writer, imdgo.WaitForAll()).Increment(ctx, "count", 1)
+	ok(c.t, err)
+	wantResults(c.t, result(c.on(c.reader).Get("count")), result(sum, true))
+}
+
+// awaitReadable waits for the reader. Unlike WaitReady, it does nothing to make the reader catch up.
+func (c *farCluster) awaitReadable() {
+	c.t.Helper()
+	eventually(c.t, "the reader is readable", func() bool { return c.Node(c.reader).Cache.Readable() == nil })
+}
+
+// removeReader cuts the reader off until it has been removed, and returns when it has taken a new ID.
+func (c *farCluster) removeReader() {
+	c.t.Helper()
+	reader := c.Node(c.reader).Cache
+	id := reader.Stats().NodeID
+	c.Isolate(c.reader)
+	time.Sleep(5 * time.Second)
+	ok(c.t, c.Node(c.leader).Cache.Cluster().Remove(ctx, id))
+	time.Sleep(15 * time.Second) // a node that still receives its removal keeps its ID
+	c.Heal()
+	eventually(c.t, "the reader has a new ID", func() bool { return reader.Stats().NodeID != id })
+}
+
+// checkReadsDuring increments a counter with WaitForAll while event runs. After each write, the reader must not return
+// an older value, and must return one if it is readable.
+func (c *farCluster) checkReadsDuring(event func()) {
+	writer, reader := c.on(c.writer, imdgo.WaitForAll()), c.on(c.reader)
+	cache := c.Node(c.reader).Cache
+	noRow := func(context.Context, string) (int, error) { return 0, imdgo.ErrNotFound }
+	var failed sync.Once
+	stop := callAtRate(100, func() error {
+		want, err := writer.Increment(ctx, "count", 1)
+		if err != nil {
+			return err
+		}
+		wasReadable := cache.Readable() == nil
+		check := func(method string, got int, found bool) {
+			if got < want && (found || (wasReadable && cache.Readable() == nil)) {
+				failed.Do(func() { c.t.Errorf("%s = %d, %t after write %d had returned", method, got, found, want) })
+			}
+		}
+		got, found := reader.Get("count")
+		check("Get", got, found)
+		got, found = maps.Collect(reader.All())["count"]
+		check("All", got, found)
+		for e, err := range reader.Snapshot(ctx) {
+			if err == nil && e.Key == "count" {
+				check("Snapshot", e.Value, true)
+			}
+		}
+		e, err := reader.GetEntry(ctx, "count")
+		check("GetEntry", e.Value, err == nil)
+		got, err = reader.GetOrLoad(ctx, "count", noRow)
+		check("GetOrLoad", got, err == nil)
+		return nil
+	})
+	event()
+	time.Sleep(10 * farDelay)
+	stop()
+}
+
+// countClusters waits until the nodes are ready and returns how many distinct clusters they belong to.
+func countClusters(t *testing.T, nodes []*imdgotest.Node) int {
+	t.Helper()
+	found := make(map[string]bool)
+	for _, n := range nodes {
+		ok(t, n.Cache.WaitReady(ctx))
+		found[n.Cache.Stats().Leader] = true
+	}
+	return len(found)
+}
+
+func nodeID(n *imdgotest.Node) string { return n.Cache.Stats().NodeID }
+
+// writableClusters returns the names of the nodes that accept writes, grouped by cluster. Two nodes are in
+// the same cluster if one sees the other's write.
+func writableClusters(t *testing.T, c *imdgotest.Cluster) (all [][]string) {
+	t.Helper()
+	nonce := time.Now().UnixNano()
+	for _, n := range c.Nodes() {
+		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		m := open[string, string](t, n.Cache, "writers")
+		err := m.Set(ctx, fmt.Sprint(n.Name, nonce), "")
+		cancel()
+		if err != nil {
+			continue
+		}
+		sees := func(names []string) bool { _, found := m.Get(fmt.Sprint(names[0], nonce)); return found }
+		if i := slices.IndexFunc(all, sees); i >= 0 {
+			all[i] = append(all[i], n.Name)
+		} else {
+			all = append(all, []string{n.Name})
+		}
+	}
+	return all
+}
+
+// wantOneWritableCluster checks that exactly one cluster accepts writes.
+func wantOneWritableCluster(t *testing.T, c *imdgotest.Cluster) {
+	t.Helper()
+	if all := writableClusters(t, c); len(all) != 1 {
+		t.Errorf("%d clusters accept writes: %v", len(all), all)
 	}
 }

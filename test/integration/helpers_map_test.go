@@ -202,3 +202,20 @@ func readStored[V any](m mapOf[V], key string) string {
 	awaitStores()
 	return readLatest(m, key)
 }
+
+// checkSpecs checks specs on one cluster per kind of map. Each spec gets its own map.
+func checkSpecs(t *testing.T, specs []spec, opts ...imdgo.Option) {
+	forEachKind(t, "statements", func(t *testing.T, s *fixture) {
+		s.start(t, imdgotest.WithCacheOptions(opts...))
+		for _, spec := range specs {
+			s.name = spec.name
+			if spec.check(t, s); t.Failed() {
+				t.Fatalf("spec failed: %s", spec.name)
+			}
+		}
+	})
+}
+
+func loadsValue[V any](v V, err error) func(context.Context, string) (V, error) {
+	return func(context.Context, string) (V, error) { return v, err }
+}

@@ -5,8 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -303,4 +306,60 @@ func atMost[T cmp.Ordered](t *testing.T, what string, got, limit T) {
 		return
 	}
 	t.Logf("%s: %v", what, got)
+}
+
+// sleepRandom sleeps for a random time up to d.
+func sleepRandom(random *rand.Rand, d time.Duration) {
+	time.Sleep(1 + time.Duration(random.Int64N(int64(d))))
+}
+
+// startWorkers starts perNode goroutines for each node, which call work repeatedly until stop is called.
+func startWorkers(t *testing.T, c *imdgotest.Cluster, perNode int, random *rand.Rand,
+	work func(node string, id int, random *rand.Rand)) (stop func()) {
+	var running sync.WaitGroup
+	var stopped atomic.Bool
+	for i, n := range c.Nodes() {
+		for j := range perNode {
+			id, seed := i*perNode+j, random.Uint64()
+			running.Go(func() {
+				own := rand.New(rand.NewPCG(seed, 0))
+				for !stopped.Load() {
+					work(n.Name, id, own)
+					sleepRandom(own, 100*time.Millisecond)
+				}
+			})
+		}
+	}
+	return func() {
+		t.Helper()
+		stopped.Store(true)
+		running.Wait()
+	}
+}
+
+// isUnknownOutcome reports whether the outcome of a write is unknown. It fails the test if the error is
+// not one of those that faults can cause.
+func isUnknownOutcome(t *testing.T, err error) bool {
+	switch {
+	case errors.Is(err, imdgo.ErrUnknownOutcome):
+		return true
+	case errors.Is(err, imdgo.ErrNoLeader), errors.Is(err, imdgo.ErrTimeout), errors.Is(err, imdgo.ErrClosed):
+	default:
+		t.Errorf("unexpected error: %v", err)
+	}
+	return false
+}
+
+func wantErrText(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Errorf("got error %v, want one with %q", err, text)
+	}
+}
+
+// canceledContext returns the context of a request whose client has disconnected.
+func canceledContext() context.Context {
+	canceled, cancel := context.WithCancel(ctx)
+	cancel()
+	return canceled
 }

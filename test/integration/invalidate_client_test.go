@@ -66,13 +66,6 @@ func cacheOldValue(t *testing.T, s *fixture) {
 	wantServed(t, s, "new", "old", s.Nodes()...)
 }
 
-func wantErrText(t *testing.T, err error, text string) {
-	t.Helper()
-	if err == nil || !strings.Contains(err.Error(), text) {
-		t.Errorf("got error %v, want one with %q", err, text)
-	}
-}
-
 func TestClientRemovals(t *testing.T) {
 	t.Parallel()
 	forEachKind(t, "wait for the members", func(t *testing.T, s *fixture) {

@@ -15,13 +15,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// canceledContext returns the context of a request whose client has disconnected.
-func canceledContext() context.Context {
-	canceled, cancel := context.WithCancel(ctx)
-	cancel()
-	return canceled
-}
-
 // A page is built from a cached price, and another node reads it all the time. If the removal of the page overtook
 // that of the price, the page would be rebuilt from the old price. Equal keys are in the same partition.
 func TestPendingInvalidationsKeepTheirOrder(t *testing.T) {

@@ -3,7 +3,6 @@ package integration
 import (
 	"context"
 	"errors"
-	"maps"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,63 +15,6 @@ import (
 )
 
 // These tests play the interleavings in the section "Members that start and stop" of docs/design/staleness.md.
-
-// awaitReadable waits for the reader. Unlike WaitReady, it does nothing to make the reader catch up.
-func (c *farCluster) awaitReadable() {
-	c.t.Helper()
-	eventually(c.t, "the reader is readable", func() bool { return c.Node(c.reader).Cache.Readable() == nil })
-}
-
-// removeReader cuts the reader off until it has been removed, and returns when it has taken a new ID.
-func (c *farCluster) removeReader() {
-	c.t.Helper()
-	reader := c.Node(c.reader).Cache
-	id := reader.Stats().NodeID
-	c.Isolate(c.reader)
-	time.Sleep(5 * time.Second)
-	ok(c.t, c.Node(c.leader).Cache.Cluster().Remove(ctx, id))
-	time.Sleep(15 * time.Second) // a node that still receives its removal keeps its ID
-	c.Heal()
-	eventually(c.t, "the reader has a new ID", func() bool { return reader.Stats().NodeID != id })
-}
-
-// checkReadsDuring increments a counter with WaitForAll while event runs. After each write, the reader must not return
-// an older value, and must return one if it is readable.
-func (c *farCluster) checkReadsDuring(event func()) {
-	writer, reader := c.on(c.writer, imdgo.WaitForAll()), c.on(c.reader)
-	cache := c.Node(c.reader).Cache
-	noRow := func(context.Context, string) (int, error) { return 0, imdgo.ErrNotFound }
-	var failed sync.Once
-	stop := callAtRate(100, func() error {
-		want, err := writer.Increment(ctx, "count", 1)
-		if err != nil {
-			return err
-		}
-		wasReadable := cache.Readable() == nil
-		check := func(method string, got int, found bool) {
-			if got < want && (found || (wasReadable && cache.Readable() == nil)) {
-				failed.Do(func() { c.t.Errorf("%s = %d, %t after write %d had returned", method, got, found, want) })
-			}
-		}
-		got, found := reader.Get("count")
-		check("Get", got, found)
-		got, found = maps.Collect(reader.All())["count"]
-		check("All", got, found)
-		for e, err := range reader.Snapshot(ctx) {
-			if err == nil && e.Key == "count" {
-				check("Snapshot", e.Value, true)
-			}
-		}
-		e, err := reader.GetEntry(ctx, "count")
-		check("GetEntry", e.Value, err == nil)
-		got, err = reader.GetOrLoad(ctx, "count", noRow)
-		check("GetOrLoad", got, err == nil)
-		return nil
-	})
-	event()
-	time.Sleep(10 * farDelay)
-	stop()
-}
 
 func TestNoOldValueWhileAMemberStartsOrStops(t *testing.T) {
 	t.Parallel()

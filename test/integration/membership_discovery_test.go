@@ -15,17 +15,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// countClusters waits until the nodes are ready and returns how many distinct clusters they belong to.
-func countClusters(t *testing.T, nodes []*imdgotest.Node) int {
-	t.Helper()
-	found := make(map[string]bool)
-	for _, n := range nodes {
-		ok(t, n.Cache.WaitReady(ctx))
-		found[n.Cache.Stats().Leader] = true
-	}
-	return len(found)
-}
-
 // The pods behind a headless service start together, before their DNS records are published.
 func TestPodsBehindOneDNSNameBootstrapOneCluster(t *testing.T) {
 	t.Parallel()

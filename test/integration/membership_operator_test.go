@@ -8,8 +8,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-func nodeID(n *imdgotest.Node) string { return n.Cache.Stats().NodeID }
-
 func TestAnyNodeTransfersLeadershipToAnyNode(t *testing.T) {
 	testtier.Long(t)
 	forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {

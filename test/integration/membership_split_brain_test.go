@@ -16,37 +16,6 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// writableClusters returns the names of the nodes that accept writes, grouped by cluster. Two nodes are in
-// the same cluster if one sees the other's write.
-func writableClusters(t *testing.T, c *imdgotest.Cluster) (all [][]string) {
-	t.Helper()
-	nonce := time.Now().UnixNano()
-	for _, n := range c.Nodes() {
-		ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-		m := open[string, string](t, n.Cache, "writers")
-		err := m.Set(ctx, fmt.Sprint(n.Name, nonce), "")
-		cancel()
-		if err != nil {
-			continue
-		}
-		sees := func(names []string) bool { _, found := m.Get(fmt.Sprint(names[0], nonce)); return found }
-		if i := slices.IndexFunc(all, sees); i >= 0 {
-			all[i] = append(all[i], n.Name)
-		} else {
-			all = append(all, []string{n.Name})
-		}
-	}
-	return all
-}
-
-// wantOneWritableCluster checks that exactly one cluster accepts writes.
-func wantOneWritableCluster(t *testing.T, c *imdgotest.Cluster) {
-	t.Helper()
-	if all := writableClusters(t, c); len(all) != 1 {
-		t.Errorf("%d clusters accept writes: %v", len(all), all)
-	}
-}
-
 // healTime is how long these tests give a cluster to recover.
 const healTime = 2 * time.Minute
 
