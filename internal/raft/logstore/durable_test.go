@@ -184,6 +184,32 @@ func TestDeleteRangeTakesSeveralTransactions(t *testing.T) {
 	}
 }
 
+func TestCompactionDeletesFewerLargeEntriesPerTransaction(t *testing.T) {
+	testtier.Standard(t)
+	const deleted = 4 * minDeleteBatch
+	for size, want := range map[int]uint64{10: 1, 1500: 2, 10_000: 4} {
+		dir := t.TempDir()
+		d := open(t, dir, true)
+		var logs []*raft.Log
+		for i := range uint64(deleted + 1) {
+			logs = append(logs, entry(i+1, size))
+		}
+		if err := d.StoreLogs(logs); err != nil {
+			t.Fatal(err)
+		}
+		before := d.lastTxID
+		if err := d.DeleteRange(1, deleted); err != nil {
+			t.Fatal(err)
+		}
+		if got := d.lastTxID - before; got != want {
+			t.Errorf("entries of %d bytes took %d transactions, want %d", size, got, want)
+		}
+		if err := reopen(t, d, dir).check(logs[deleted:]); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 // A new leader repeatedly replaces the last entry while other goroutines read it.
 func TestGetLogDuringReplacement(t *testing.T) {
 	testtier.Standard(t)
