@@ -71,7 +71,7 @@ func measure(ctx context.Context, s settings, stdout, stderr io.Writer) error {
 			break
 		}
 	}
-	if err != nil && s.summaryPath != "" { // do not overwrite the documents with partial results
+	if err != nil && s.steps != nil { // do not overwrite the documents with partial results
 		s = settings{}
 	}
 	r.Elapsed = time.Since(r.Start)
@@ -114,17 +114,16 @@ func write(s settings, r *report.Report, stdout io.Writer) error {
 			return fmt.Errorf("writing %s: %w", f.path, err)
 		}
 	}
-	var summary string
-	if s.summary != nil {
-		summary = s.summary(r)
-		fmt.Fprintf(stdout, "\n%s", summary)
-	}
 	var tables strings.Builder
+	if s.summary != nil {
+		summary := s.summary(r)
+		fmt.Fprintf(stdout, "\n%s", summary)
+		fmt.Fprintln(&tables, summary)
+	}
 	if err := report.Markdown(&tables, r); err != nil {
 		return err
 	}
-	return errors.Join(writeMarkdown(s.markdownPath, s.block, tables.String()),
-		writeMarkdown(s.summaryPath, s.block, summary))
+	return writeMarkdown(s.markdownPath, s.block, tables.String())
 }
 
 // writeMarkdown writes text into a block of a file, or replaces the whole file if it lacks that. It does nothing if

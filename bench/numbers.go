@@ -11,7 +11,7 @@ import (
 )
 
 // A recording is a part of the documents' results that one command measures. Each has its own JSON file and its own
-// block in the READMEs, so that it keeps its commit and machine when another is measured again.
+// block in README.md, so that it keeps its commit and machine when another is measured again.
 type recording struct {
 	flag     string   // that selects it
 	subject  string   // for the flag's usage
@@ -19,7 +19,7 @@ type recording struct {
 	jsonPath string
 	svgPath  string // empty if it has no chart
 	block    report.Block
-	summary  func(*report.Report) string // returns the block of the project's README
+	summary  func(*report.Report) string // returns the table with which the block starts
 }
 
 var recordings = []recording{
@@ -27,7 +27,7 @@ var recordings = []recording{
 		report.ServiceBlock, report.ServiceSummary},
 	{"fault-numbers", "that service during faults, in about 20 minutes", faultRuns, "faults.json", "",
 		report.FaultBlock, report.FaultSummary},
-	{"numbers", "the other cases of the READMEs, in 12 to 20 minutes", mainRuns, "numbers.json", "",
+	{"numbers", "the other cases of README.md, in 12 to 20 minutes", mainRuns, "numbers.json", "",
 		report.MainBlock, report.Summary},
 }
 
@@ -48,8 +48,7 @@ var faultRuns = []string{
 	"-cases healing -rounds 1 -systems redis -caches imdgo,otter-pubsub",
 }
 
-// mainRuns must take at most 20 minutes together, so only the cases in the table of the project's README get ten
-// rounds.
+// mainRuns must take at most 20 minutes together, so only the cases in the summary get ten rounds.
 var mainRuns = []string{
 	"-cases queries -systems imdgo",
 	"-cases incident -systems imdgo",
@@ -65,11 +64,8 @@ var mainRuns = []string{
 // readmeCaches is the value of -caches in each run of a recording that sets none.
 const readmeCaches = "imdgo,otter,otter coarse"
 
-// The documents that show the recordings.
-const (
-	projectReadme = "../README.md"
-	benchReadme   = "README.md"
-)
+// benchReadme shows the recordings. The project's README quotes them, which a test in package report checks.
+const benchReadme = "README.md"
 
 // planRecording sets up the runs and output files of r. With quick, no files are written.
 func (s *settings) planRecording(r recording, quick bool, stderr io.Writer) error {
@@ -92,12 +88,10 @@ func (s *settings) planRecording(r recording, quick bool, stderr io.Writer) erro
 	if quick {
 		return nil
 	}
-	for _, path := range []string{projectReadme, benchReadme} {
-		if text, err := os.ReadFile(path); err != nil || !r.block.IsIn(string(text)) {
-			return fmt.Errorf("%s is missing or lacks the result markers: run in the bench directory", path)
-		}
+	text, err := os.ReadFile(benchReadme)
+	if err != nil || !r.block.IsIn(string(text)) {
+		return fmt.Errorf("%s is missing or lacks the result markers: run in the bench directory", benchReadme)
 	}
-	s.summaryPath = projectReadme
 	s.markdownPath = benchReadme
 	s.jsonPath = r.jsonPath
 	s.svgPath = r.svgPath

@@ -27,7 +27,6 @@ type settings struct {
 	jsonPath     string     // output path of the JSON report
 	markdownPath string     // output path of the full tables
 	svgPath      string     // output path of the chart
-	summaryPath  string     // output path of the summary table
 	steps        []settings // the runs of a recording; nil for a single run
 
 	block   report.Block                // the part of the documents to replace
@@ -64,7 +63,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 		"too noisy to quote")
 	var selected []recording
 	for _, r := range recordings {
-		help := "measure " + r.subject + ", and write the results to the READMEs; with -quick, only print them"
+		help := "measure " + r.subject + ", and write the results to README.md; with -quick, only print them"
 		flags.BoolFunc(r.flag, help, func(string) error {
 			selected = append(selected, r)
 			return nil

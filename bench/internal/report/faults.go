@@ -75,10 +75,10 @@ func (r *Report) faultRows(cells func(name, cache string) []string) (rows [][]st
 	return rows
 }
 
-// FaultSummary returns the comparison with pub/sub for the project's README.
+// FaultSummary returns the comparison with pub/sub.
 func FaultSummary(r *Report) string {
 	s := &summary{report: r}
-	t := table{header: []string{"", imdgoName, "otter with Redis pub/sub"}}
+	t := table{title: "The faults in brief", header: []string{"", imdgoName, "otter with Redis pub/sub"}}
 	for _, f := range faults[1:] {
 		row := []string{f.label, s.describeFault(f.name, imdgoName), s.describeFault(f.name, pubSubName)}
 		t.rows = append(t.rows, row)

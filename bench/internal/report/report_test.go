@@ -38,7 +38,7 @@ func sample() *Report {
 	}
 	for i, cache := range databaseCaches {
 		for _, w := range databaseWorkloads[:2] {
-			for _, m := range []Metric{Mean, P99, CPUPerOp, QueriesPerRead, Reads} {
+			for _, m := range []Metric{Mean, UpdateTime, P99, CPUPerOp, QueriesPerRead, Reads} {
 				r.Add(w.name, cache.name, m, 1e6*float64(i+1))
 			}
 			r.Add(w.name, cache.name, StaleReads, float64(i%2*(i+1)))
@@ -241,7 +241,7 @@ func TestSVGIsWellFormed(t *testing.T) {
 				rects++
 			}
 		}
-		if want := map[string]int{"sample": 1 + (5 + 2 + 5) + (5 + 5), "nothing": 1}[name]; rects != want {
+		if want := map[string]int{"sample": 1 + (5 + 2 + 5 + 5) + (5 + 5 + 5), "nothing": 1}[name]; rects != want {
 			t.Errorf("%s: %d rectangles, want %d", name, rects, want)
 		}
 	}
@@ -252,9 +252,9 @@ func TestBarsAreProportionalWithinTheirGroup(t *testing.T) {
 	if err := SVG(&out, sample()); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{`width="21"`, `width="42"`, `width="62"`} { // a fifth of the longest, and so on
-		if strings.Count(out.String(), want) != 4 {
-			t.Errorf("want a bar with %s in two panels of two workloads:\n%s", want, &out)
+	for _, want := range []string{`width="16"`, `width="32"`, `width="48"`} { // a fifth of the longest, and so on
+		if strings.Count(out.String(), want) != 6 {
+			t.Errorf("want a bar with %s in three panels of two workloads:\n%s", want, &out)
 		}
 	}
 }

@@ -9,13 +9,13 @@ import (
 
 const notMeasured = "(not measured)"
 
-// Summary returns the table of single operations for the project's README.
+// Summary returns the table of single operations.
 func Summary(r *Report) string {
 	s := &summary{report: r}
 	return s.format(s.operationsTable(), "Medians") + "\n"
 }
 
-// ServiceSummary returns the table of the service with a database for the project's README.
+// ServiceSummary returns the main results of the service with a database.
 func ServiceSummary(r *Report) string {
 	s := &summary{report: r}
 	text := s.format(s.serviceTable(), "Total stale reads, and medians,")
@@ -25,7 +25,7 @@ func ServiceSummary(r *Report) string {
 		"partitioned map.\n", text, r.formatBusiest(), idle, partitioned)
 }
 
-// summary builds a table for the project's README.
+// summary builds a table of the main results.
 type summary struct {
 	report *Report
 	rounds []int // the number of rounds behind each median in the table
@@ -34,6 +34,7 @@ type summary struct {
 // format returns t, followed by a sentence on its origin. statistic says what its numbers are.
 func (s *summary) format(t table, statistic string) string {
 	var b strings.Builder
+	fmt.Fprintf(&b, "### %s\n\n", t.title)
 	t.markdown(&b)
 	r := s.report
 	fmt.Fprintf(&b, "\n%s of %s rounds on one machine (%s, %d cores) at commit %s.", statistic, s.formatRounds(),
@@ -42,7 +43,7 @@ func (s *summary) format(t table, statistic string) string {
 }
 
 func (s *summary) serviceTable() table {
-	t := table{header: []string{""}}
+	t := table{title: "The service in brief", header: []string{""}}
 	for _, cache := range databaseCaches {
 		t.header = append(t.header, cache.label)
 	}
@@ -117,7 +118,8 @@ func (s *summary) operationsTable() table {
 	failover := func(label, name string) []string {
 		return []string{label, s.median(name, imdgoName, Time), "", ""} // Redis runs without Sentinel
 	}
-	return table{header: []string{"operation", "imdgo", "otter", "Redis"}, rows: [][]string{
+	header := []string{"operation", "imdgo", "otter", "Redis"}
+	return table{title: "Single operations in brief", header: header, rows: [][]string{
 		hit("A `Get` hit among 10,000 entries", "zipf/small/1", s.median("get/leader/1", "redis", P50)),
 		hit("A `Get` hit in a full cache of 500,000 entries", "zipf/full/1", ""),
 		write("A `Set` on the leader of three instances", "set/leader/1"),

@@ -13,9 +13,9 @@ const (
 	margin      = 24
 	cachesLeft  = margin + 166 // the labels of the caches follow those of the workloads
 	panelsLeft  = cachesLeft + 130
-	panelWidth  = 176
-	valueWidth  = 72 // the room for a number after the longest bar
-	width       = panelsLeft + 3*panelWidth + margin
+	panelWidth  = 150
+	valueWidth  = 70 // the room for a number after the longest bar
+	width       = panelsLeft + 4*panelWidth + margin
 	groupsTop   = 116
 	barHeight   = 14
 	barStep     = 20 // vertical distance from one bar to the next
@@ -55,9 +55,10 @@ func (r *Report) panels() []panel {
 		return Count(v)
 	}
 	return []panel{
-		{"Latency", "mean of reading requests", median(Mean), milliseconds, false},
+		{"Reads", "mean of a request", median(Mean), milliseconds, false},
 		{"Stale reads", "per 1,000 reads", r.stalePerThousand, count, true},
-		{"Database queries", "per 1,000 reads", median(QueriesPerRead), count, false},
+		{"Queries", "per 1,000 reads", median(QueriesPerRead), count, false},
+		{"Updates", "mean of a request", median(UpdateTime), milliseconds, false},
 	}
 }
 
