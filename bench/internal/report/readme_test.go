@@ -1,0 +1,160 @@
+package report
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// These tests check the numbers that the documents quote in prose against the committed results. They are in this
+// package because it builds in seconds, without the other caches.
+
+const (
+	hotRows     = DatabasePrefix + "99x1-hot"
+	slowQueries = DatabasePrefix + "90x5"
+)
+
+func TestReadmeQuotesTheResults(t *testing.T) {
+	r := readCommitted(t)
+	want := quotesIn(t, "../../../README.md")
+
+	saved := func(name string) float64 { return 100 - 100*r.ratio(name, pubSubName, QueriesPerRead) }
+	want("imdgo makes %s %% fewer queries", span("%.0f", saved(hotRows), saved(slowQueries)))
+	healing := func(cache string) string {
+		if r.median(HealingCase, cache, StillStale) > 0 {
+			t.Errorf("%s was stale until the end of the measurement", cache)
+		}
+		return fmt.Sprintf("%s stale reads, for %s", formatInt(r.median(HealingCase, cache, StaleReads)),
+			formatAbout(r.median(HealingCase, cache, LongestStale)))
+	}
+	want("before it invalidates | **%s** | %s:", healing(imdgoName), healing(pubSubName))
+	for fault, label := range map[string]string{"/coordinator": "down for 5 s", "/join": "An instance joins"} {
+		want("%s | **%s extra queries** | %s", label, formatInt(r.median(FaultCase+fault, imdgoName, ExtraQueries)),
+			formatInt(r.median(FaultCase+fault, pubSubName, ExtraQueries)))
+	}
+
+	want("%.1f ms, against %.1f with otter alone", r.ms(hotRows, imdgoName, UpdateTime),
+		r.ms(hotRows, "otter", UpdateTime))
+	want("`Set` takes %.2f ms, against Redis's %.2f", r.ms("set/follower/1", imdgoName, P50),
+		r.ms("set/follower/1", "redis", P50))
+	want("one takes %s times as long", span("%.1f", r.roundRatio("zipf/full/1"), r.roundRatio("uniform/full/1")))
+	want("a miss costs %.0f times otter's", r.roundRatio("single/miss/1"))
+	want("A request needs %s times otter's", span("%.1f", r.ratio(hotRows, "otter", CPUPerOp),
+		r.ratio(slowQueries, "otter", CPUPerOp)))
+	want("about %.0f %% of a core", r.median("idle", "imdgo-secret", CorePercent)/3)
+	want("can cause %.0f times otter's", r.ratio("incident/datadir", "otter", TotalQueries))
+}
+
+func TestLossesQuoteTheResults(t *testing.T) {
+	r := readCommitted(t)
+	want := quotesIn(t, "../../README.md")
+
+	var updates []float64
+	for _, cache := range databaseCaches[1:] {
+		for _, w := range readmeWorkloads {
+			updates = append(updates, r.ratio(w.name, cache.name, UpdateTime))
+		}
+	}
+	want("take %s times as long as with the other", span("%.1f", updates...))
+	want("takes %s times as long as Redis's", span("%.1f", r.ratio("set/leader/1", "redis", P50),
+		r.ratio("set/follower/1", "redis", P50)))
+	want("costs %.0f times otter's, and a miss %.0f times", r.roundRatio("single/set/1"), r.roundRatio("single/miss/1"))
+	want("takes %.1f times as long as otter's, and [%.1f times]", r.roundRatio("zipf/full/1"),
+		r.roundRatio("uniform/full/1"))
+	want("is %.1f ms, against otter's %.1f", r.ms(hotRows, imdgoName, P99), r.ms(hotRows, "otter", P99))
+	extra := func(cache string) float64 {
+		return r.median("incident/loop", cache, TotalQueries) - r.median(Undisturbed, cache, TotalQueries)
+	}
+	want("causes %.0f times otter's extra queries", extra(imdgoName)/extra("otter"))
+	want("%.0f times otter's total", r.ratio("incident/datadir", "otter", TotalQueries))
+	want("%s reads against %s,", formatInt(r.result("fault/writer", imdgoName, StaleReads).total()),
+		formatInt(r.result("fault/writer", pubSubName, StaleReads).total()))
+}
+
+func TestChartShowsTheResults(t *testing.T) {
+	var chart strings.Builder
+	if err := SVG(&chart, readCommitted(t).report); err != nil {
+		t.Fatal(err)
+	}
+	if chart.String() != readFile(t, "../../service.svg") {
+		t.Error("the chart is outdated: run go run . -service-numbers -from service.json")
+	}
+}
+
+// committed holds the results of all recordings. Its methods fail the test if one is missing.
+type committed struct {
+	t      *testing.T
+	report *Report
+}
+
+func readCommitted(t *testing.T) committed {
+	all := new(Report)
+	for _, file := range []string{"service.json", "faults.json", "numbers.json"} {
+		r, err := Read(strings.NewReader(readFile(t, "../../"+file)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.Results = append(all.Results, r.Results...)
+	}
+	return committed{t, all}
+}
+
+func (c committed) result(name, system string, m Metric) *Result {
+	found := c.report.find(name, system, m)
+	if found == nil {
+		c.t.Fatalf("%s, %s, %s: not measured", name, system, m)
+	}
+	return found
+}
+
+func (c committed) median(name, system string, m Metric) float64 {
+	return c.result(name, system, m).Median
+}
+
+func (c committed) ms(name, system string, m Metric) float64 { return c.median(name, system, m) / 1e6 }
+
+// ratio divides imdgo's median by that of another system.
+func (c committed) ratio(name, other string, m Metric) float64 {
+	return c.median(name, imdgoName, m) / c.median(name, other, m)
+}
+
+// roundRatio returns the ratio to otter that the tables of in-process calls show.
+func (c committed) roundRatio(name string) float64 {
+	ratio, err := strconv.ParseFloat(c.report.formatRatio(name, imdgoName, referenceCache, Time), 64)
+	if err != nil {
+		c.t.Fatalf("%s: %v", name, err)
+	}
+	return ratio
+}
+
+// span formats the range of values.
+func span(format string, values ...float64) string {
+	return fmt.Sprintf(format+" to "+format, slices.Min(values), slices.Max(values))
+}
+
+// quotesIn returns a function that checks that a document contains a phrase, however its lines are wrapped.
+func quotesIn(t *testing.T, path string) func(format string, args ...any) {
+	text := strings.Join(strings.Fields(readFile(t, path)), " ")
+	return func(format string, args ...any) {
+		t.Helper()
+		phrase := fmt.Sprintf(format, args...)
+		// A number at either end must not match a part of a longer one.
+		whole := regexp.MustCompile(" " + regexp.QuoteMeta(phrase) + `[.,]?[ (]`)
+		if !whole.MatchString(text) {
+			t.Errorf("%s does not say %q", path, phrase)
+		}
+	}
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
