@@ -22,8 +22,11 @@ func TestReadmeQuotesTheResults(t *testing.T) {
 	r := readCommitted(t)
 	want := quotesIn(t, "../../../README.md")
 
-	saved := func(name string) float64 { return 100 - 100*r.ratio(name, pubSubName, QueriesPerRead) }
-	want("imdgo makes %s %% fewer queries", span("%.0f", saved(hotRows), saved(slowQueries)))
+	var saved []float64
+	for _, w := range databaseWorkloads {
+		saved = append(saved, 100-100*r.ratio(w.name, pubSubName, QueriesPerRead))
+	}
+	want("imdgo makes %s %% fewer queries", span("%.0f", saved...))
 	healing := func(cache string) string {
 		if r.median(HealingCase, cache, StillStale) > 0 {
 			t.Errorf("%s was stale until the end of the measurement", cache)
@@ -39,10 +42,11 @@ func TestReadmeQuotesTheResults(t *testing.T) {
 
 	want("%.1f ms, against %.1f with otter alone", r.ms(hotRows, imdgoName, UpdateTime),
 		r.ms(hotRows, "otter", UpdateTime))
-	want("`Set` takes %.2f ms, against Redis's %.2f", r.ms("set/follower/1", imdgoName, P50),
+	want("forwarded takes %.2f ms, against Redis's %.2f", r.ms("set/follower/1", imdgoName, P50),
 		r.ms("set/follower/1", "redis", P50))
 	want("one takes %s times as long", span("%.1f", r.roundRatio("zipf/full/1"), r.roundRatio("uniform/full/1")))
-	want("a miss costs %.0f times otter's", r.roundRatio("single/miss/1"))
+	want("a miss takes %.0f µs even on one instance, against otter's %.0f",
+		r.median("single/miss/1", imdgoName, Time)/1e3, r.median("single/miss/1", referenceCache, Time)/1e3)
 	want("A request needs %s times otter's", span("%.1f", r.ratio(hotRows, "otter", CPUPerOp),
 		r.ratio(slowQueries, "otter", CPUPerOp)))
 	want("about %.0f %% of a core", r.median("idle", "imdgo-secret", CorePercent)/3)
@@ -55,7 +59,7 @@ func TestLossesQuoteTheResults(t *testing.T) {
 
 	var updates []float64
 	for _, cache := range databaseCaches[1:] {
-		for _, w := range readmeWorkloads {
+		for _, w := range databaseWorkloads {
 			updates = append(updates, r.ratio(w.name, cache.name, UpdateTime))
 		}
 	}

@@ -55,10 +55,10 @@ func (r *Report) panels() []panel {
 		return Count(v)
 	}
 	return []panel{
-		{"Reads", "mean of a request", median(Mean), milliseconds, false},
+		{"Reads", "mean latency", median(Mean), milliseconds, false},
 		{"Stale reads", "per 1,000 reads", r.stalePerThousand, count, true},
 		{"Queries", "per 1,000 reads", median(QueriesPerRead), count, false},
-		{"Updates", "mean of a request", median(UpdateTime), milliseconds, false},
+		{"Updates", "mean latency", median(UpdateTime), milliseconds, false},
 	}
 }
 
