@@ -52,6 +52,7 @@ func (r *Replica) openDiskStorage(dir string) (err error) {
 		Incarnation:      uint64(r.Incarnation),
 		Cluster:          uint64(r.Cluster()),
 		Create:           create,
+		StateSize:        r.Budget().Entries,
 		Limit:            r.Budget().LogLimit,
 		OnFull:           r.compactor.request,
 		OnFailure:        s.onDiskFailure,

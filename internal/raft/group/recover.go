@@ -58,6 +58,7 @@ func (g *Group) WriteSnapshot(dir string, id *Identity, last protocol.LogPositio
 		Path:             datadir.LogPathIn(dir),
 		Incarnation:      uint64(id.Incarnation),
 		Create:           true,
+		StateSize:        g.Budget().Entries,
 		Limit:            g.Budget().LogLimit,
 		OnFull:           func() {},
 		OnFailure:        func(error) {},

@@ -16,14 +16,20 @@ const DurableSupported = true
 
 var errKeyNotFound = raftboltdb.ErrKeyNotFound
 
-// openBolt opens the bbolt database at path, using openFile to open the underlying file.
-func openBolt(path string, openFile func(string, int, os.FileMode) (*os.File, error)) (boltStore, error) {
+// openBolt opens the bbolt database at path, using openFile to open the underlying file. An existing file keeps its
+// page size.
+func openBolt(path string, pageSize int, openFile func(string, int, os.FileMode) (*os.File, error)) (boltStore, error) {
 	return raftboltdb.New(raftboltdb.Options{
 		Path:                    path,
 		MsgpackUseNewTimeFormat: true,
-		// Without NoGrowSync, bbolt extends each file by up to 16 MiB in advance. That works around
-		// ext3 and ext4 before Linux 3.6, whose fdatasync did not persist the size of a file.
 		BoltOptions: &bbolt.Options{
-			Timeout: lockTimeout, FreelistType: bbolt.FreelistMapType, OpenFile: openFile, NoGrowSync: true},
+			Timeout:      lockTimeout,
+			FreelistType: bbolt.FreelistMapType,
+			PageSize:     pageSize,
+			OpenFile:     openFile,
+			// Without NoGrowSync, bbolt extends each file by up to 16 MiB in advance. That works around
+			// ext3 and ext4 before Linux 3.6, whose fdatasync did not persist the size of a file.
+			NoGrowSync: true,
+		},
 	})
 }

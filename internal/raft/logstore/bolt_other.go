@@ -14,6 +14,6 @@ const DurableSupported = false
 
 var errKeyNotFound = errors.New("not found")
 
-func openBolt(string, func(string, int, os.FileMode) (*os.File, error)) (boltStore, error) {
+func openBolt(string, int, func(string, int, os.FileMode) (*os.File, error)) (boltStore, error) {
 	return nil, fmt.Errorf("raft-boltdb does not support %s", runtime.GOARCH)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -42,8 +43,13 @@ func config(t testing.TB, dir string, create bool) DurableConfig {
 // open opens the log in dir and closes it when the test finishes.
 func open(t testing.TB, dir string, create bool) *Durable {
 	t.Helper()
-	d, err := OpenDurable(config(t, dir, create))
-	if err == nil && create {
+	return openWith(t, config(t, dir, create))
+}
+
+func openWith(t testing.TB, c DurableConfig) *Durable {
+	t.Helper()
+	d, err := OpenDurable(c)
+	if err == nil && c.Create {
 		err = d.SetCluster(cluster)
 	}
 	if err != nil {
@@ -162,6 +168,35 @@ func TestDurableRandomOperations(t *testing.T) {
 			if err := d.check(want); err != nil {
 				t.Fatalf("seed %d, step %d, after %s: %v", seed, step, desc, err)
 			}
+		}
+	}
+}
+
+// The memory budget may differ after a restart.
+func TestFileKeepsThePageSizeOfItsFirstState(t *testing.T) {
+	for _, test := range []struct {
+		first, later int64
+		want         int
+	}{
+		{first: 1 << 20, later: 1 << 30, want: os.Getpagesize()},
+		{first: 1 << 30, later: 1 << 20, want: max(largePageSize, os.Getpagesize())},
+	} {
+		c := config(t, t.TempDir(), true)
+		c.StateSize = test.first
+		d := openWith(t, c)
+		logs := entries(500)
+		if err := errors.Join(d.StoreLogs(logs[:400]), d.DeleteRange(1, 200), d.Close()); err != nil {
+			t.Fatal(err)
+		}
+
+		c.Create = false
+		c.StateSize = test.later
+		d = openWith(t, c)
+		if err := errors.Join(d.StoreLogs(logs[400:]), d.check(logs[200:])); err != nil {
+			t.Error(err)
+		}
+		if got := len(d.rootPage); got != test.want {
+			t.Errorf("the file of a state of %d bytes has pages of %d bytes, want %d", test.first, got, test.want)
 		}
 	}
 }
@@ -398,6 +433,39 @@ func BenchmarkDurable(b *testing.B) {
 				if err := d.StoreLog(entry(index, bytes)); err != nil {
 					b.Fatal(err)
 				}
+			}
+		})
+	}
+}
+
+// BenchmarkAppendAfterCompaction shows how the cost of a small append depends on the size of the last compaction.
+func BenchmarkAppendAfterCompaction(b *testing.B) {
+	for _, mebibytes := range []int64{0, 256, 2048} {
+		b.Run(fmt.Sprintf("%dMiB", mebibytes), func(b *testing.B) {
+			c := config(b, b.TempDir(), true)
+			c.StateSize = mebibytes << 20
+			d := openWith(b, c)
+			index := uint64(0)
+			store := func(n, bytes int) {
+				var logs []*raft.Log
+				for range n {
+					index++
+					logs = append(logs, &raft.Log{Index: index, Data: make([]byte, bytes)})
+				}
+				if err := d.StoreLogs(logs); err != nil {
+					b.Fatal(err)
+				}
+			}
+			for range mebibytes {
+				store(64, 16<<10)
+			}
+			store(64, 128)
+			if err := d.DeleteRange(1, index-1); err != nil {
+				b.Fatal(err)
+			}
+			b.ReportAllocs()
+			for b.Loop() {
+				store(1, 128)
 			}
 		})
 	}
