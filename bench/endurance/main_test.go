@@ -84,11 +84,14 @@ func TestSizesOfADataDirectory(t *testing.T) {
 	const written = 500_000
 	setErr := cache.Set("key", make([]byte, written))
 	disk, diskErr := dirSize(dir)
-	mapped, mappedErr := mappedSize(dir)
-	if err := errors.Join(setErr, diskErr, mappedErr); err != nil {
+	mapped, rest, residentErr := residentSizes(dir)
+	if err := errors.Join(setErr, diskErr, residentErr); err != nil {
 		t.Fatal(err)
 	}
 	if disk < written || mapped == 0 || mapped > disk {
 		t.Errorf("got %d bytes on disk and %d mapped, want at least %d, and a part of them", disk, mapped, written)
+	}
+	if heap := liveHeap(); heap < written || rest < heap {
+		t.Errorf("got a live heap of %d bytes and %d resident, want at least %d, and more", heap, rest, written)
 	}
 }

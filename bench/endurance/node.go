@@ -181,24 +181,24 @@ func (n *node) Verify(_ none, _ *none) error {
 
 func (n *node) Sample(_ none, s *Sample) error {
 	stats := n.cache.Stats()
-	usage, usageErr := process.CurrentUsage()
-	mapped, mappedErr := mappedSize(n.DataDir)
+	cpu, cpuErr := process.CPU()
+	mapped, rest, residentErr := residentSizes(n.DataDir)
 	disk, diskErr := dirSize(n.DataDir)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	*s = n.next
-	s.RSS = usage.RSS - mapped
+	s.RSS = rest
 	s.Mapped = mapped
 	s.Used = stats.UsedBytes
 	s.Disk = disk
-	s.CPU = usage.CPU - n.cpu
+	s.CPU = cpu - n.cpu
 	s.Evictions = stats.Evictions - n.evictions
 	s.IsLeader = stats.Leader == stats.NodeID
 	s.Goroutines = runtime.NumGoroutine()
 	n.next = Sample{Errors: make(map[string]int)}
-	n.cpu = usage.CPU
+	n.cpu = cpu
 	n.evictions = stats.Evictions
-	return errors.Join(usageErr, mappedErr, diskErr)
+	return errors.Join(cpuErr, residentErr, diskErr)
 }
 
 // dirSize returns the size of the files below dir, or 0 if there is no such directory.
@@ -216,25 +216,27 @@ func dirSize(dir string) (size int64, err error) {
 	return size, err
 }
 
-// mappedSize returns the resident bytes of the files below dir that this process has mapped, as bbolt does its log.
-// They are page cache, which the kernel reclaims when memory is short.
-func mappedSize(dir string) (size int64, err error) {
-	if dir == "" {
-		return 0, nil
-	}
+// residentSizes returns the resident bytes of this process in two parts: the files below dir that it has mapped, as
+// bbolt does its log, and the rest. The files are page cache, which the kernel reclaims when memory is short. Both
+// parts come from one listing, because a log can be unmapped at any time.
+func residentSizes(dir string) (mapped, rest int64, err error) {
 	text, err := os.ReadFile("/proc/self/smaps")
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
-	for _, mapping := range strings.Split(string(text), dir+"/")[1:] {
-		_, field, _ := strings.Cut(mapping, "\nRss:")
+	parts := strings.Split(string(text), "\nRss:") // a mapping's path precedes this field
+	for i, part := range parts[1:] {
 		var kibibytes int64
-		if _, err := fmt.Sscan(field, &kibibytes); err != nil {
-			return 0, fmt.Errorf("parsing smaps: %w", err)
+		if _, err := fmt.Sscan(part, &kibibytes); err != nil {
+			return 0, 0, fmt.Errorf("parsing smaps: %w", err)
 		}
-		size += kibibytes << 10
+		if dir != "" && strings.Contains(parts[i], dir+"/") {
+			mapped += kibibytes << 10
+		} else {
+			rest += kibibytes << 10
+		}
 	}
-	return size, nil
+	return mapped, rest, nil
 }
 
 // A Footprint is what a process retains, without garbage and calls in flight.
@@ -249,8 +251,18 @@ func (n *node) Measure(_ none, f *Footprint) error {
 		time.Sleep(tick / 2)
 		goroutines = min(goroutines, runtime.NumGoroutine())
 	}
+	*f = Footprint{liveHeap(), n.cache.Stats().UsedBytes, goroutines}
+	return nil
+}
+
+// liveHeap returns the bytes that are reachable at the start of a collection. Whatever the load allocates during a
+// collection survives it, and with data directories, that garbage can exceed a tenth of the heap.
+func liveHeap() int64 {
+	var before, after runtime.MemStats
+	runtime.GC() // so that the next one does not wait for a collection in progress
+	runtime.ReadMemStats(&before)
 	runtime.GC()
-	usage, err := process.CurrentUsage()
-	*f = Footprint{usage.Heap, n.cache.Stats().UsedBytes, goroutines}
-	return err
+	runtime.ReadMemStats(&after)
+	allocated := after.TotalAlloc - before.TotalAlloc
+	return int64(after.HeapAlloc) - int64(allocated)
 }
