@@ -3,6 +3,7 @@ package integration
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -199,12 +200,7 @@ func TestDataDirectoryIsCorruptedWhileNodeRuns(t *testing.T) {
 	for i := range 100 {
 		ok(t, c.Set(fmt.Sprint(i), make([]byte, 1000)))
 	}
-	f, err := os.OpenFile(filepath.Join(dir, "raft.db"), os.O_RDWR, 0)
-	if err == nil {
-		_, err = f.WriteAt(bytes.Repeat([]byte("nothing of ours\n"), 20_000), 2*4096)
-		err = errors.Join(err, f.Close())
-	}
-	ok(t, err)
+	corruptLogPages(t, filepath.Join(dir, "raft.db"))
 	// The write may succeed if it touches no corrupt page. In that case, New detects the corruption.
 	if err := c.Set("after", 1); err != nil && (!errors.Is(err, imdgo.ErrClosed) ||
 		!strings.Contains(err.Error(), "raft.db")) {
@@ -499,4 +495,17 @@ func TestNodeStopsIfItsDataDirectoryIsLost(t *testing.T) {
 			})
 		})
 	}
+}
+
+// corruptLogPages overwrites a bbolt file in place, except for its two meta pages.
+func corruptLogPages(t *testing.T, path string) {
+	t.Helper()
+	const pageSizeOffset, garbage = 24, "nothing of ours\n"
+	contents, err := os.ReadFile(path)
+	ok(t, err)
+	start := 2 * int(binary.NativeEndian.Uint32(contents[pageSizeOffset:]))
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	ok(t, err)
+	_, err = f.WriteAt(bytes.Repeat([]byte(garbage), (len(contents)-start)/len(garbage)), int64(start))
+	ok(t, errors.Join(err, f.Close()))
 }

@@ -1,7 +1,6 @@
 package integration
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -552,10 +551,7 @@ func TestCorruptReplicasAreReplaced(t *testing.T) {
 		logs, err := filepath.Glob(filepath.Join(dir, "n2", "partitions", "*", "raft.db"))
 		ok(t, err)
 		for _, path := range logs {
-			rewriteFile(t, path, func(b []byte) []byte {
-				copy(b[2*4096:], bytes.Repeat([]byte("nothing of ours\n"), 256*(len(b)/4096-2)))
-				return b
-			})
+			corruptLogPages(t, path)
 		}
 		for i := range 40 {
 			ok(t, m.Set(ctx, fmt.Sprint(i), 2*i))

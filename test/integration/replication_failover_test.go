@@ -1,11 +1,8 @@
 package integration
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"testing"
 	"testing/synctest"
@@ -180,10 +177,7 @@ func TestFailedDiskDuringAnElection(t *testing.T) {
 		leader, others := leaderAndOthers(c)
 		c.Cut(others[0], others[3]) // delays the election
 		time.Sleep(2 * time.Second)
-		f, err := os.OpenFile(filepath.Join(dir, others[0], "raft.db"), os.O_RDWR, 0)
-		ok(t, err)
-		_, err = f.WriteAt(bytes.Repeat([]byte("nothing of ours\n"), 20_000), 2*4096)
-		ok(t, errors.Join(err, f.Close()))
+		corruptLogPages(t, filepath.Join(dir, others[0], "raft.db"))
 		c.Kill(leader)
 		time.Sleep(5 * time.Second)
 		ok(t, c.Node(others[1]).Cache.Set("k", "v"))
