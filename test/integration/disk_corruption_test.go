@@ -500,12 +500,18 @@ func TestNodeStopsIfItsDataDirectoryIsLost(t *testing.T) {
 // corruptLogPages overwrites a bbolt file in place, except for its two meta pages.
 func corruptLogPages(t *testing.T, path string) {
 	t.Helper()
-	const pageSizeOffset, garbage = 24, "nothing of ours\n"
+	const garbage = "nothing of ours\n"
 	contents, err := os.ReadFile(path)
 	ok(t, err)
-	start := 2 * int(binary.NativeEndian.Uint32(contents[pageSizeOffset:]))
+	start := 2 * pageSizeOf(contents)
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	ok(t, err)
 	_, err = f.WriteAt(bytes.Repeat([]byte(garbage), (len(contents)-start)/len(garbage)), int64(start))
 	ok(t, errors.Join(err, f.Close()))
+}
+
+// pageSizeOf returns the page size that the first meta page of a bbolt file records.
+func pageSizeOf(file []byte) int {
+	const offset = 24
+	return int(binary.NativeEndian.Uint32(file[offset:]))
 }

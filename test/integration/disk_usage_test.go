@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -223,4 +224,14 @@ func TestPeakDirectorySizeDuringSlowTransfer(t *testing.T) {
 		}
 		atMost(t, "pods that are not ready after the writes", awaitReady(slow, 2*time.Minute).failed, 0)
 	})
+}
+
+func TestLogOfALargeBudgetHasLargePages(t *testing.T) {
+	dir := t.TempDir()
+	durableNode(t, dir, 256<<20)
+	file, err := os.ReadFile(filepath.Join(dir, "raft.db"))
+	ok(t, err)
+	if got := pageSizeOf(file); got < 16<<10 {
+		t.Errorf("the log has pages of %d bytes, want at least 16 KiB", got)
+	}
 }
