@@ -111,11 +111,17 @@ func randomTaggedOp(random *rand.Rand, key string, versions map[string]uint64, n
 // One replica removes all entries immediately, and two use tombstones. One of those keeps restoring snapshots.
 func TestDeadEntriesBehaveAsRemovedOnes(t *testing.T) {
 	t.Parallel()
+	for seed := range testtier.Pick[uint64](1, 10) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { compareLazyWithEager(t, rand.New(rand.NewPCG(seed+1, 2))) })
+	}
+}
+
+func compareLazyWithEager(t *testing.T, random *rand.Rand) {
+	const steps = 1500 // memory grows quadratically: t retains each restored replica, with all earlier results
 	eager, lazy, restored := newReplica(t), newReplica(t), newReplica(t)
-	random := rand.New(rand.NewPCG(1, 2))
 	versions := map[string]uint64{}
 	opsOnDead := 0
-	for step := range testtier.Pick(1_500, 15_000) {
+	for step := range steps {
 		key := fmt.Sprint(random.IntN(20))
 		want, got := eager.History.Key(sessions.Name, key), lazy.History.Key(sessions.Name, key)
 		if (got.Value == nil) != (want.Value == nil) || got.Changed < want.Changed {
@@ -128,10 +134,10 @@ func TestDeadEntriesBehaveAsRemovedOnes(t *testing.T) {
 
 		o := randomTaggedOp(random, key, versions, eager.Version())
 		result := eager.do(0, o)[0]
-		steps := random.IntN(10) / 9 * random.IntN(8)
+		sweeps := random.IntN(10) / 9 * random.IntN(8)
 		for _, r := range []*replica{lazy, restored} {
 			expect(t, fmt.Sprint("step ", step), r.doLazily(o), result.Code, result.Version)
-			r.sweep(steps)
+			r.sweep(sweeps)
 		}
 		if got, want := lazy.visible(sessions), eager.visible(sessions); !slices.Equal(got, want) {
 			t.Fatalf("step %d: the entries are %v, want %v", step, got, want)
