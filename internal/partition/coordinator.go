@@ -29,6 +29,7 @@ type coordinator struct {
 	leaderlessSince map[int]time.Time // by partition: when it was first seen without a leader
 	transfers       map[int]processID // by partition: the node to which it is being copied
 	usage           []placement.Usage // memory usage by partition, as of the last round
+	lastProgress    time.Time         // when a round last changed a row, found a new leader, or awaited none
 }
 
 // healthSource reports the members' health; see [health.Tracker].
@@ -39,7 +40,7 @@ type healthSource interface {
 
 func newCoordinator(p *Partitions, m *membership.Member) *coordinator {
 	return &coordinator{Partitions: p, member: m, health: m.Health, leaderlessSince: make(map[int]time.Time),
-		transfers: make(map[int]processID)}
+		transfers: make(map[int]processID), lastProgress: time.Now()}
 }
 
 // checkCallable returns an error if node is not healthy and any member's health has worsened since cv was built.
@@ -68,6 +69,10 @@ const (
 	reconcileInterval = time.Second
 	// busyInterval applies while a partition is being transferred or has no leader.
 	busyInterval = 2 * time.Millisecond
+	// stalledInterval applies once the partitions without a leader have made no progress for stallTimeout. They may
+	// wait minutes for their replicas, and each round takes CPU time on every member.
+	stalledInterval = 100 * time.Millisecond
+	stallTimeout    = 5 * time.Second
 	// demandInterval applies while a write is waiting for other groups to evict entries and free memory.
 	demandInterval = 20 * time.Millisecond
 	// createRetryInterval is the time between requests to create the partitions.
@@ -140,21 +145,28 @@ func (c *coordinator) reconcile(ctx context.Context) time.Duration {
 	advanced := c.advanceEpochs(ctx, next, cv)
 	started := c.storage.isDurable() && cv.markStarted(next)
 	limitsChanged := cv.setLimits(next)
+	rowsChanged := adopted || advanced || started
+	electing := slices.ContainsFunc(rows, func(p monitor.Partition) bool { return p.Leader == "" })
+	waiting := electing || len(c.leaderlessSince) > 0
+	if rowsChanged || newLeaders || !waiting {
+		c.lastProgress = time.Now()
+	}
+	stalled := time.Since(c.lastProgress) > stallTimeout
 	switch {
-	case adopted || advanced || started:
+	case rowsChanged:
 		return c.store(ctx, version, next)
 	case limitsChanged: // the replicas need time to apply new limits
 		return max(c.store(ctx, version, next), busyInterval)
-	}
-	// Poll again soon during and after elections. Members learn of a partition's new leader only from the
-	// next health request, and consider the partition unavailable until then.
-	electing := slices.ContainsFunc(rows, func(p monitor.Partition) bool { return p.Leader == "" })
-	changing := len(c.transfers) > 0 || len(c.leaderlessSince) > 0
-	if changing || electing || newLeaders {
+	case newLeaders: // members consider a partition unavailable until the next poll tells them its leader
 		return busyInterval
-	}
-	if cv.awaitsMemory(next) {
+	case len(c.transfers) > 0: // under load, a learner may be caught up only for moments
+		return busyInterval
+	case waiting && !stalled:
+		return busyInterval
+	case cv.awaitsMemory(next):
 		return demandInterval
+	case stalled:
+		return stalledInterval
 	}
 	return reconcileInterval
 }

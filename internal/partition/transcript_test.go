@@ -56,6 +56,35 @@ func TestRestartedPartitionGetsTimeToElect(t *testing.T) {
 	})
 }
 
+// Both replicas are unresponsive, but may return. The coordinator polls less often while it can only wait, and
+// quickly again once the partition has a new epoch.
+func TestCoordinatorSlowsDownWithoutProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		expectDelay := func(when string, want time.Duration) {
+			t.Helper()
+			for range 3 { // the first rounds may store the table
+				c.leader.reconcile(t.Context())
+			}
+			if got := c.leader.reconcile(t.Context()); got != want {
+				t.Errorf("%s, the next poll is in %v, want %v", when, got, want)
+			}
+		}
+		c.do("start", []string{"a", "b", "c", "d"})
+		c.do("place", []string{"a", "b"})
+		time.Sleep(2 * stallTimeout)
+		expectDelay("in an idle cluster", reconcileInterval)
+
+		c.do("suspect", []string{"a", "b"})
+		expectDelay("right after the failure", busyInterval)
+		time.Sleep(stallTimeout)
+		expectDelay("long after the failure", stalledInterval)
+
+		c.health["a"], c.health["b"] = health.Dead, health.Dead
+		expectDelay("in the new epoch", busyInterval)
+	})
+}
+
 func newTestCluster(t *testing.T) *testCluster {
 	c := &testCluster{t: t, nodes: make(map[string]*process), health: make(map[string]health.Health)}
 	c.metadata = start(t, &c.net, "metadata:1", "")
