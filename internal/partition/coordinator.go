@@ -29,7 +29,7 @@ type coordinator struct {
 	leaderlessSince map[int]time.Time // by partition: when it was first seen without a leader
 	transfers       map[int]processID // by partition: the node to which it is being copied
 	usage           []placement.Usage // memory usage by partition, as of the last round
-	lastProgress    time.Time         // when a round last changed a row, found a new leader, or awaited none
+	lastProgress    time.Time         // when an epoch or a leader last changed, or no partition was waiting
 }
 
 // healthSource reports the members' health; see [health.Tracker].
@@ -67,7 +67,7 @@ func callNode[Req, Resp any](ctx context.Context, c *coordinator,
 const (
 	// reconcileInterval is the time between rounds when nothing is changing.
 	reconcileInterval = time.Second
-	// busyInterval applies while a partition is being transferred or has no leader.
+	// busyInterval applies while a partition is being transferred, or has just lost its leader.
 	busyInterval = 2 * time.Millisecond
 	// stalledInterval applies once the partitions without a leader have made no progress for stallTimeout. They may
 	// wait minutes for their replicas, and each round takes CPU time on every member.

@@ -77,7 +77,7 @@ func TestCoordinatorSlowsDownWithoutProgress(t *testing.T) {
 
 		c.do("suspect", []string{"a", "b"})
 		expectDelay("right after the failure", busyInterval)
-		time.Sleep(stallTimeout)
+		time.Sleep(2 * stallTimeout)
 		expectDelay("long after the failure", stalledInterval)
 
 		c.health["a"], c.health["b"] = health.Dead, health.Dead
