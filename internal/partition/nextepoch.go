@@ -32,14 +32,13 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 	hasQuorum := sync.OnceValue(func() bool { return c.member.Metadata().HasQuorum(ctx) })
 	for _, i := range cv.needNewEpoch {
 		r := &next.Rows[i]
-		if since, ok := c.leaderlessSince[i]; !ok {
+		if _, ok := c.leaderlessSince[i]; !ok {
 			c.leaderlessSince[i] = time.Now()
-		} else if time.Since(since) > leaderlessTimeout {
-			cv.replicas = nil // stop waiting for unresponsive nodes
 		}
-		isAwaited := func(v processID) bool { return cv.isLive(v) && cv.replicas != nil && !reports.has(i, v) }
+		timedOut := time.Since(c.leaderlessSince[i]) > leaderlessTimeout
+		isAwaited := func(v processID) bool { return cv.isLive(v) && !reports.has(i, v) }
 		mayReturn := func(v processID) bool { return !cv.isGone(v) && !reports.has(i, v) }
-		if slices.ContainsFunc(r.Voters, isAwaited) {
+		if !timedOut && slices.ContainsFunc(r.Voters, isAwaited) {
 			continue // wait for the live voter: without it, one more failure could lose the partition
 		}
 		if successor, ok := r.Next(c.nextVoters(cv.wantNodes[i], r), reports.logs[i]); ok {

@@ -85,6 +85,36 @@ func TestCoordinatorSlowsDownWithoutProgress(t *testing.T) {
 	})
 }
 
+// Partition 1 has long waited for its only replica. Partition 0 then needs a new epoch, and one of its live voters
+// misses the first request. Without that voter, it would continue with a single replica.
+func TestEachPartitionAwaitsItsLiveVoters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		c.do("start", []string{"a", "b", "c"})
+		c.do("place", []string{"a", "b"})
+		c.do("suspect", []string{"c"})
+		placed, _, _ := c.metadata.owner.table.load()
+		first := placed.Rows[0]
+		table := &placementTable{Rows: []row{first, {Row: firstRow(c.nodes["c"])}}}
+		c.leader.leaderlessSince[1] = time.Now().Add(-time.Minute)
+
+		c.turnsSlow = "b"
+		cv := c.leader.observe(t.Context(), placed, nil)
+		cv.needNewEpoch = []int{1, 0}
+		cv.wantNodes = [][]processID{first.Voters, first.Voters}
+		c.leader.advanceEpochs(t.Context(), table, cv)
+		if r := table.Rows[0]; r.Epoch != first.Epoch {
+			t.Fatalf("the partition continues on %v, without waiting for b", r.Voters)
+		}
+
+		time.Sleep(2 * leaderlessTimeout)
+		c.leader.advanceEpochs(t.Context(), table, cv)
+		if table.Rows[0].Epoch == first.Epoch {
+			t.Error("the partition still waits for b after its own timeout")
+		}
+	})
+}
+
 func newTestCluster(t *testing.T) *testCluster {
 	c := &testCluster{t: t, nodes: make(map[string]*process), health: make(map[string]health.Health)}
 	c.metadata = start(t, &c.net, "metadata:1", "")
