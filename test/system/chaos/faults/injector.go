@@ -96,7 +96,7 @@ func (in *Injector) Log() []string { return in.log }
 func (in *Injector) DataLosses() []workload.DataLoss { return in.dataLosses }
 
 func (in *Injector) logFault(name string, at time.Time) {
-	in.log = append(in.log, fmt.Sprintf("%9.6f s  %s %s", at.Sub(in.start).Seconds(), name,
+	in.log = append(in.log, fmt.Sprintf("%9.6f s  %s %s", at.Sub(in.run.Start).Seconds(), name,
 		strings.Join(in.logDetails, " ")))
 }
 
