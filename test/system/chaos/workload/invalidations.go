@@ -149,8 +149,13 @@ func (w *invalidations) commitPages(c *Client, name string, keys []string) *Even
 	req := w.invalidation(c, name, keys)
 	req.Value = first.Call.Value
 	second := c.Do(first.Node, req)
-	if second != nil && second.process() != first.process() {
-		second.Call.Value = 0 // the first may have died with its process, so the pages may be of any version
+	if second == nil {
+		return nil
+	}
+	mayBeLost := second.process() != first.process()
+	mayBeOvertaken := first.Result.Outcome == call.Unknown // a paused process starts both calls when it resumes
+	if mayBeLost || mayBeOvertaken {
+		second.Call.Value = 0 // the pages may be of any version
 	}
 	return second
 }

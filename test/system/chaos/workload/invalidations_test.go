@@ -3,6 +3,7 @@ package workload
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -313,5 +314,31 @@ func TestFullCacheQueriesOncePerNode(t *testing.T) {
 		h.add("b", 3, 4, load, call.Result{Loaded: true})
 		h.add("a", 5, 6, load, call.Result{Loaded: loadsAgain})
 		expect(t, "two nodes", &loads{}, &Run{}, h, wantViolation)
+	}
+}
+
+// rowOutcome is a cluster of one node, whose calls on the rows have this outcome. All others succeed.
+type rowOutcome call.Outcome
+
+func (rowOutcome) Names() []string { return []string{"a"} }
+
+func (o rowOutcome) Do(_ string, req *call.Call) (call.Result, bool) {
+	if req.Map == call.Rows {
+		return call.Result{Outcome: call.Outcome(o)}, true
+	}
+	return call.Result{Outcome: call.Done}, true
+}
+
+func TestPagesAreJudgedOnlyIfTheirRowsWereInvalidatedFirst(t *testing.T) {
+	for outcome, want := range map[call.Outcome]bool{call.Done: true, call.Unknown: false} {
+		synctest.Test(t, func(t *testing.T) {
+			w := new(invalidations)
+			run := &Run{Cluster: rowOutcome(outcome), Start: time.Now()}
+			e := w.commitPages(run.Add(w).client(t.Context()), call.Pages, rowKeys[:1])
+			if isJudged := e.Call.Value != 0; isJudged != want {
+				t.Errorf("the invalidation of the rows is %v: the pages are judged = %t, want %t", outcome, isJudged,
+					want)
+			}
+		})
 	}
 }
