@@ -50,6 +50,8 @@ func judgeClient(run *Run, p *probes, write, read *Event) string {
 		return JudgedClientApplied
 	case !wasHealthy(run, p, read.process(), write, entry):
 		return excusedClientReader
+	case wasStarting(p, write, read):
+		return excusedStarting
 	case call.IsPartitioned(entry.mapName) && mayLag(run, p, write, read):
 		return excusedPartitioned
 	}

@@ -65,6 +65,9 @@ func TestHealthyNodesServeNoOldValue(t *testing.T) {
 	failingProbe := func(node string) func(calls) {
 		return func(c calls) { c.before[node].Result.Outcome = call.Rejected }
 	}
+	starting := func(node string) func(calls) {
+		return func(c calls) { c.before[node].Result.Member.Readable = false }
+	}
 	faulty := func(effect Effect) func(calls) {
 		return func(c calls) { c.faults.faults = []fault{{period{0, forever}, effect}} }
 	}
@@ -97,6 +100,9 @@ func TestHealthyNodesServeNoOldValue(t *testing.T) {
 		"during the invalidation":             {rows, 10_005, func(calls) {}, ""},
 		"a canceled context":                  {rows, 10_011, func(c calls) { c.write.Call.Canceled = true }, ""},
 		"the reader had not caught up":        {rows, 10_011, failingProbe("b"), ""},
+		"the reader was starting":             {rows, 10_011, starting("b"), ""},
+		"but has caught up since":             {rows, 10_102, starting("b"), stale},
+		"the caller was starting":             {rows, 10_011, starting("a"), stale},
 		"the caller had no leader":            {rows, 10_011, failingProbe("a"), ""},
 		"the reader takes a second":           {rows, 10_011, func(c calls) { c.after["b"].To += time.Second }, ""},
 		"a third node takes a second":         {rows, 10_011, func(c calls) { c.after["l"].To += time.Second }, stale},
@@ -117,6 +123,7 @@ func TestHealthyNodesServeNoOldValue(t *testing.T) {
 		"a client, an unhealthy reader":       {rows, 10_011, byClient(failingProbe("b")), ""},
 		"a client, a reader that caught up":   {rows, 10_102, byClient(failingProbe("b")), stale},
 		"a client, a reader that did not":     {rows, 10_102, byClient(staysBehind), ""},
+		"a client, a starting reader":         {rows, 10_011, byClient(starting("b")), ""},
 		"a client, a second cluster":          {rows, 10_011, byClient(thirdNodeIn("c2")), ""},
 		"a client, a node without a cluster":  {rows, 10_011, byClient(thirdNodeIn("")), stale},
 		"a client, a partition lags":          {partitioned, 10_020, byClient(func(calls) {}), ""},

@@ -24,6 +24,7 @@ const (
 	JudgedAwaited      = "judged after a healthy write with WaitForAll"
 	excusedCanceled    = "excused by a canceled context"
 	excusedUnhealthy   = "excused by an unhealthy caller or reader"
+	excusedStarting    = "excused by a reader that was not yet readable"
 	excusedPartitioned = "excused by the lag of a partition"
 )
 
@@ -87,6 +88,8 @@ func judgeHealth(run *Run, p *probes, write, read *Event) string {
 		return excusedCanceled
 	case !isHealthy(write.process()) || !isHealthy(read.process()) || !read.stayedIn(write.cluster()):
 		return excusedUnhealthy
+	case wasStarting(p, write, read):
+		return excusedStarting
 	case call.IsPartitioned(entry.mapName) && mayLag(run, p, write, read):
 		return excusedPartitioned
 	}
@@ -112,6 +115,14 @@ func wasHealthy(run *Run, p *probes, on process, write *Event, entry mapKey) boo
 		}
 	}
 	return true
+}
+
+// wasStarting reports whether a read of a replicated map on a healthy node may have come too early, because the write
+// did not wait for a node that was not yet readable. It cannot once the node's probe has seen the write.
+func wasStarting(p *probes, write, read *Event) bool {
+	entry := entryOf(read)
+	before, after := p.around(read.process(), write, entry)
+	return !call.IsPartitioned(entry.mapName) && !before.Result.Member.Readable && read.StartSeq < after.EndSeq
 }
 
 // mayLag reports whether a read of a partitioned map on a healthy node may have come too early. Reads never go back, so
