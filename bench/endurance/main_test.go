@@ -95,3 +95,20 @@ func TestSizesOfADataDirectory(t *testing.T) {
 		t.Errorf("got a live heap of %d bytes and %d resident, want at least %d, and more", heap, rest, written)
 	}
 }
+
+func TestGrowingMappingCountsOnce(t *testing.T) {
+	const smaps = `c000000-c400000 rw-p 00000000 00:00 0
+Size:  4096 kB
+Rss:   4000 kB
+c000000-c800000 rw-p 00000000 00:00 0
+Size:  8192 kB
+Rss:   4100 kB
+f000000-f100000 r--s 00000000 fe:00 17  /data/raft.db
+Size:  1024 kB
+Rss:    300 kB
+`
+	mapped, rest, err := parseSmaps(smaps, "/data")
+	if err != nil || mapped != 300<<10 || rest != 4100<<10 {
+		t.Errorf("got %d KiB mapped and %d KiB else (%v), want 300 and 4100", mapped>>10, rest>>10, err)
+	}
+}

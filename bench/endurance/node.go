@@ -10,7 +10,9 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -224,13 +226,25 @@ func residentSizes(dir string) (mapped, rest int64, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
-	parts := strings.Split(string(text), "\nRss:") // a mapping's path precedes this field
-	for i, part := range parts[1:] {
-		var kibibytes int64
-		if _, err := fmt.Sscan(part, &kibibytes); err != nil {
+	return parseSmaps(string(text), dir)
+}
+
+// smapsEntry matches a mapping's start address, the rest of its first line, and its resident size.
+var smapsEntry = regexp.MustCompile(`(?m)^([0-9a-f]+)-(.*)\n(?s:.*?)^Rss: *(\d+) kB$`)
+
+// parseSmaps implements residentSizes. If a mapping grows while the file is read, as the heap does, the kernel lists it
+// again, so only its last entry counts.
+func parseSmaps(text, dir string) (mapped, rest int64, err error) {
+	byStart := make(map[string][]string)
+	for _, entry := range smapsEntry.FindAllStringSubmatch(text, -1) {
+		byStart[entry[1]] = entry
+	}
+	for _, entry := range byStart {
+		kibibytes, err := strconv.ParseInt(entry[3], 10, 64)
+		if err != nil {
 			return 0, 0, fmt.Errorf("parsing smaps: %w", err)
 		}
-		if dir != "" && strings.Contains(parts[i], dir+"/") {
+		if dir != "" && strings.Contains(entry[2], dir+"/") {
 			mapped += kibibytes << 10
 		} else {
 			rest += kibibytes << 10
