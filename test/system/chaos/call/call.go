@@ -168,6 +168,7 @@ type Result struct {
 	Node       Node       // for Inspect
 	Member     Member     // for Probe and Commit
 	Clusters   [2]string  // with the map prefix Lasting: the node's cluster before and after the call
+	Starting   bool       // with the map prefix Lasting: Cache.Readable failed before the call
 	Process    int        // number of the process that served the call; starts at 1, and grows with each restart
 	Release    Release    // the release that this process runs
 	Unreadable bool       // for a Read that found nothing: Cache.Readable failed before or after it
@@ -268,6 +269,7 @@ func (c *Caller) Do(req *Call) (res Result) {
 	}
 	res.Release = c.Release
 	if isLasting(req.Map) {
+		res.Starting = c.cache.Readable() != nil
 		res.Clusters[0] = ClusterOf(c.cache)
 		defer func() { res.Clusters[1] = ClusterOf(c.cache) }()
 	}

@@ -66,8 +66,12 @@ func TestHealthyNodesServeNoOldValue(t *testing.T) {
 		return func(c calls) { c.before[node].Result.Outcome = call.Rejected }
 	}
 	starting := func(node string) func(calls) {
-		return func(c calls) { c.before[node].Result.Member.Readable = false }
+		return func(c calls) {
+			c.before[node].Result.Member.Readable = false
+			c.read.Result.Starting = node == c.read.Node
+		}
 	}
+	becomesReadable := func(c calls) { c.before["b"].Result.Member.Readable = false }
 	faulty := func(effect Effect) func(calls) {
 		return func(c calls) { c.faults.faults = []fault{{period{0, forever}, effect}} }
 	}
@@ -101,6 +105,7 @@ func TestHealthyNodesServeNoOldValue(t *testing.T) {
 		"a canceled context":                  {rows, 10_011, func(c calls) { c.write.Call.Canceled = true }, ""},
 		"the reader had not caught up":        {rows, 10_011, failingProbe("b"), ""},
 		"the reader was starting":             {rows, 10_011, starting("b"), ""},
+		"but was readable by the read":        {rows, 10_011, becomesReadable, stale},
 		"but has caught up since":             {rows, 10_102, starting("b"), stale},
 		"the caller was starting":             {rows, 10_011, starting("a"), stale},
 		"the caller had no leader":            {rows, 10_011, failingProbe("a"), ""},

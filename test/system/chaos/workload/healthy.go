@@ -122,7 +122,8 @@ func wasHealthy(run *Run, p *probes, on process, write *Event, entry mapKey) boo
 func wasStarting(p *probes, write, read *Event) bool {
 	entry := entryOf(read)
 	before, after := p.around(read.process(), write, entry)
-	return !call.IsPartitioned(entry.mapName) && !before.Result.Member.Readable && read.StartSeq < after.EndSeq
+	wasUnreadable := !before.Result.Member.Readable && read.Result.Starting
+	return !call.IsPartitioned(entry.mapName) && wasUnreadable && read.StartSeq < after.EndSeq
 }
 
 // mayLag reports whether a read of a partitioned map on a healthy node may have come too early. Reads never go back, so
