@@ -255,7 +255,11 @@ func TestWritesAreRejectedUntilMapHasSpace(t *testing.T) {
 			{"r", setReplicated, func() error { open[string, int](t, n2, "r", imdgo.MaxEntries(40)); return nil }},
 			{"r", setReplicated, func() error { return n2.Cluster().Drop(ctx, "r") }},
 			{"p", setPartitioned, func() error { return spread.Clear(ctx) }},
-			{"p", setPartitioned, func() error { openPartitioned[int](t, n2, "p", imdgo.LRU); return nil }},
+			{"p", setPartitioned, func() error {
+				openPartitioned[int](t, n2, "p", imdgo.LRU)
+				time.Sleep(time.Second) // the partitions may get the option only at the next reconciliation
+				return nil
+			}},
 			{"r", setReplicated, func() error { time.Sleep(time.Minute); return nil }}, // no more writes
 		} {
 			var err error
