@@ -138,7 +138,7 @@ race: ## Run the concurrent tests under the race detector
 	go test -race $$(go list ./... | grep -Ev '$(RACE_SKIPPED)|$(RACE_SAMPLED)')
 	go test -race -run '$(RACE_TESTS)' $$(go list ./... | grep -E '$(RACE_SAMPLED)')
 
-# Package lifecycle starts no goroutine, and its long searches would add over half an hour.
+# Package lifecycle starts no goroutine, and its long searches are very slow under the race detector.
 race-long: ## Run the long tests of the root module under the race detector
 	IMDGO_LONG=1 go test -race -timeout 90m $$(go list ./... | grep -v '/lifecycle$$')
 
