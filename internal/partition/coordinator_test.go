@@ -11,22 +11,44 @@ import (
 	"github.com/inelpandzic/imdgo/internal/placement"
 )
 
-// The only replica moves from a to b, and b crashes before writing its files, so a must still hold its own.
+// A partition moves from a to c, and c crashes before writing its files, so a must still hold its own.
 //
 // Two replicas do not get a third. With a third voter, only one log of three would remain if the two new
 // nodes closed, and that log could lack acknowledged writes.
-func TestSoleReplicaMovesInTwoSteps(t *testing.T) {
+func TestOldVoterStaysUntilNewOneHasFiles(t *testing.T) {
 	c := &coordinator{Partitions: &Partitions{storage: storage{dir: "data"}}}
-	for _, step := range []struct{ previous, want, next []processID }{
-		{[]processID{"a"}, []processID{"b"}, []processID{"b", "a"}},
-		{[]processID{"b", "a"}, []processID{"b"}, []processID{"b"}},
-		{[]processID{"b", "a"}, []processID{"c"}, []processID{"c"}},
-		{[]processID{"a", "b"}, []processID{"c", "d"}, []processID{"c", "d"}},
+	logs := []placement.Report{{Node: "a"}, {Node: "b"}, {Node: "c"}, {Node: "d"}, {Node: "lagging", NoSnapshot: true}}
+	type ids = []processID
+	for _, step := range []struct{ previous, want, next ids }{
+		{ids{"a"}, ids{"c"}, ids{"c", "a"}},
+		{ids{"c", "a"}, ids{"c"}, ids{"c"}},
+		{ids{"a", "b"}, ids{"c"}, ids{"c", "a"}},
+		{ids{"a", "b"}, ids{"c", "d"}, ids{"c", "a"}},
+		{ids{"a", "b"}, ids{"c", "b"}, ids{"c", "b"}},
+		{ids{"a", "b"}, ids{"a", "c", "d"}, ids{"a", "b"}},
+		{ids{"a", "b"}, ids{"down"}, ids{"a"}},
+		{ids{"down", "b"}, ids{"c"}, ids{"c", "b"}},
+		{ids{"lagging", "b"}, ids{"c"}, ids{"c", "b"}},
 	} {
-		if next := c.nextVoters(step.want, &row{Row: placement.Row{Voters: step.previous}}); !slices.Equal(next,
-			step.next) {
-			t.Errorf("after %v, the voters are %v, want %v", step.previous, next, step.next)
+		next, ok := c.successor(&row{Row: placement.Row{Voters: step.previous}}, step.want, logs, true)
+		if !ok || !slices.Equal(next.Voters, step.next) {
+			t.Errorf("from %v to %v, the voters are %v, want %v", step.previous, step.want, next.Voters, step.next)
 		}
+	}
+}
+
+// The only old voter that responds is still receiving a snapshot, so it cannot stay. The partition must wait for the
+// files of the other one, but not restart empty if those are gone.
+func TestPartitionWaitsIfNoOldVoterCanStay(t *testing.T) {
+	c := &coordinator{Partitions: &Partitions{storage: storage{dir: "data"}}}
+	r := &row{Row: placement.Row{Voters: []processID{"down", "lagging"}}}
+	logs := []placement.Report{{Node: "lagging", NoSnapshot: true}, {Node: "new"}}
+	want := []processID{"new"}
+	if next, ok := c.successor(r, want, logs, true); ok {
+		t.Errorf("while a voter may return, the partition continues on %v", next.Voters)
+	}
+	if next, ok := c.successor(r, want, logs, false); !ok || !slices.Equal(next.Voters, want) {
+		t.Errorf("after that, successor() = %v, %t; want %v", next.Voters, ok, want)
 	}
 }
 

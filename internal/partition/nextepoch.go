@@ -41,13 +41,14 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 		if !timedOut && slices.ContainsFunc(r.Voters, isAwaited) {
 			continue // wait for the live voter: without it, one more failure could lose the partition
 		}
-		if successor, ok := r.Next(c.nextVoters(cv.wantNodes[i], r), reports.logs[i]); ok {
+		canWait := slices.ContainsFunc(r.Voters, mayReturn)
+		if successor, ok := c.successor(r, cv.wantNodes[i], reports.logs[i], canWait); ok {
 			admitted := c.departures.admitEpoch(successor.Voters, r.Voters)
 			if !admitted {
 				continue
 			}
 			r.Row = successor
-		} else if !slices.ContainsFunc(r.Voters, mayReturn) && hasQuorum() {
+		} else if !canWait && hasQuorum() {
 			c.cfg.Log.Warn("partition lost too many replicas and was reset; its data is lost", "event",
 				"partition_lost", "partition", i, "replicas", placement.NodesOf(r.Voters))
 			r.Epoch++
@@ -93,15 +94,20 @@ func (c *coordinator) sealReplicas(ctx context.Context, t *placementTable, cv *c
 	return reports
 }
 
-// nextVoters returns the desired voters of the next epoch. If nodes use data directories and a partition's
-// only replica moves, the old node remains a voter for one more epoch, because the new node has received the
-// partition only in memory, and may crash before it writes its files.
-func (c *coordinator) nextVoters(want []processID, r *row) []processID {
-	soleReplicaMoves := len(want) == 1 && len(r.Voters) == 1 && !r.isVoter(want[0])
-	if !soleReplicaMoves || !c.storage.isDurable() {
-		return want
+// successor is like [placement.Row.Next], but keeps the partition on disk if nodes use data directories. canWait
+// reports whether a voter that has not responded may still do so.
+//
+// A new node has received the partition only in memory, and may stop before it writes its files, while a node that is
+// no longer a voter deletes its files at once. So an old voter stays for one more epoch if the partition would
+// otherwise depend on new nodes.
+func (c *coordinator) successor(r *row, want []processID, logs []placement.Report, canWait bool) (placement.Row, bool) {
+	next, ok := r.Next(want, logs)
+	if !ok || !c.storage.isDurable() || placement.Survives(next.Voters, r.Voters) {
+		return next, ok
 	}
-	return []processID{want[0], r.Voters[0]}
+	next, _ = r.Next([]processID{next.Voters[0], r.Voters[0]}, logs) // Next substitutes an old voter that can stay
+	isOnDisk := placement.Survives(next.Voters, r.Voters)
+	return next, isOnDisk || !canWait // a copy in memory is better than an empty partition
 }
 
 // sealReports collects the responses to seal requests.

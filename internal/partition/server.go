@@ -165,7 +165,7 @@ func (p *Partitions) leave(node processID) (leaveResponse, error) {
 		all = append(all, t.Rows[i].Voters)
 	}
 	for _, voters := range all {
-		moving := len(voters) > t.ReplicationFactor // an extra voter is kept during a move; see nextVoters
+		moving := len(voters) > t.ReplicationFactor // an extra voter is kept during a move; see successor
 		if slices.Contains(voters, node) && (moving || !placement.Survives(voters, d.staying)) {
 			r.AtRisk++
 		}
