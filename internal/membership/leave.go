@@ -1,14 +1,15 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -18,27 +19,63 @@ var errTransferred = errors.New("leadership was transferred")
 
 var errNoSuccessor = errors.New("transferring leadership: no other voter is reachable and in service")
 
+var errNoResponse = errors.New("the other members did not respond in time")
+
 // Leave removes this node from the cluster. A leader first transfers the leadership.
 func (m *Member) Leave(ctx context.Context) error {
-	m.leaving.Store(true)
+	m.cfg.Process.MarkLeaving()
 	defer m.awaitLeaveResponses(ctx)
 	if m.metadata.Cluster() == 0 {
 		return nil
 	}
+	reason := errNoResponse
 	for {
-		if l := m.leadership(); m.metadata.IsOnlyVoter() && (l == nil || !l.hasSuccessor(ctx)) {
-			return nil
-		}
 		err := m.tryLeave(ctx)
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("leaving the cluster: %w: %w", err, ctx.Err())
-		case <-time.After(rolePollInterval):
+		if ctx.Err() != nil { // err only tells which step was interrupted
+			return fmt.Errorf("leaving the cluster: %w: %w", reason, ctx.Err())
+		}
+		reason = err
+		wait.Sleep(ctx, rolePollInterval)
+	}
+}
+
+// checkAllLeaving returns an error unless every member is leaving, in which case nobody needs the entries.
+func (ps *peers) checkAllLeaving(ctx context.Context) error {
+	if !ps.isLeaving() {
+		return errNotLeaving
+	}
+	names := ps.metadata.Servers().Names()
+	responses := ps.poll(ctx, names).responses
+	for _, name := range names {
+		if name != ps.metadata.Name && !responses[name].Leaving {
+			return fmt.Errorf("%s remains a member, but cannot take over as a voter", name)
 		}
 	}
+	return nil
+}
+
+// checkRemoval returns an error if a departure must not remove node, because a partition needs its data directory.
+//
+// Scenario: A leaves while B and C are closing. Both return, but A has deleted the only replica of a partition.
+func (l *leadership) checkRemoval(ctx context.Context, node transport.NodeID) error {
+	if !l.metadata.IsDurable() {
+		return nil
+	}
+	latest, err := l.metadata.ReadIndex(ctx) // a new leader may not have applied the current placement table
+	if err != nil {
+		return err
+	}
+	applied := l.metadata.AwaitApplied(ctx, latest.Index)
+	if !applied {
+		return cmp.Or(ctx.Err(), errNotLeader)
+	}
+	if l.cfg.MayHoldPartition(node) && l.peers.checkAllLeaving(ctx) != nil {
+		return fmt.Errorf("no other member has taken over the partitions of %s", node.Name())
+	}
+	return nil
 }
 
 // awaitLeaveResponses waits until this node has responded to all pending leave requests.
@@ -64,7 +101,14 @@ func (p *pendingLeaves) done() {
 }
 
 func (m *Member) tryLeave(ctx context.Context) error {
-	if l := m.leadership(); l != nil {
+	l := m.leadership()
+	isLastVoter := m.metadata.IsOnlyVoter() && (l == nil || !l.hasSuccessor(ctx))
+	switch {
+	case isLastVoter && m.metadata.IsDurable(): // a non-voter that has closed expects to find its cluster again
+		return m.peers.checkAllLeaving(ctx)
+	case isLastVoter:
+		return nil
+	case l != nil:
 		return l.transferLeadership(ctx)
 	}
 	if leader, known := m.metadata.Leader(); known && m.requestLeave(ctx, leader.Addr) == nil {

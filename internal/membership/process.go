@@ -20,6 +20,7 @@ type Process struct {
 	machine       atomic.Pointer[machine] // of the latest incarnation
 	configLock    wait.Mutex              // held during configuration changes
 	pendingLeaves pendingLeaves
+	leaving       atomic.Bool // see MarkLeaving
 	// shutdownStarted is set when Close or Leave is called. The node may still be transferring its partition
 	// replicas.
 	shutdownStarted atomic.Bool
@@ -40,6 +41,9 @@ func (p *Process) observeVersion(v uint64) {
 		known = p.highestVersion.Load()
 	}
 }
+
+// MarkLeaving records that the node is about to leave its cluster permanently.
+func (p *Process) MarkLeaving() { p.leaving.Store(true) }
 
 // MarkStopping records that Close or Leave has started.
 func (p *Process) MarkStopping() { p.shutdownStarted.Store(true) }

@@ -40,6 +40,14 @@ type closeState struct {
 	leftCluster atomic.Bool // the node left its cluster permanently
 }
 
+// AnnounceLeave tells the node that [Node.Leave] will follow, so that the departure of another member does not count on
+// it to stay.
+func (n *Node) AnnounceLeave() { n.process.MarkLeaving() }
+
+// leaveAdvice follows the error of a node that has kept its data directory.
+const leaveAdvice = "the data directory is kept: start this instance and all other members, " +
+	"and call Leave again after WaitReady"
+
 // Leave removes the node from its cluster permanently, and closes it. A leader first transfers the
 // leadership. If the removal does not complete before ctx is done or Close is called, Leave closes the node
 // anyway and returns an error.
@@ -50,12 +58,29 @@ func (n *Node) Leave(ctx context.Context) error {
 	ctx, cancel := n.metadata.Writes.WithTimeout(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.tasks.ctx, cancel)()
-	_ = n.transferReplicas(ctx, true) // fails only if ctx is done
+	n.awaitReplay(ctx)
+	transferErr := n.transferReplicas(ctx, true)
 	err := n.withMember((*membership.Member).Leave)(ctx)
 	if err == nil {
 		n.closing.leftCluster.Store(true)
+	} else if n.dir != nil {
+		err = fmt.Errorf("%w; %s", cmp.Or(transferErr, err), leaveAdvice) // a failed transfer has used up the time
 	}
 	return errors.Join(err, n.Close())
+}
+
+// awaitReplay waits until a node that has restarted from its data directory has caught up, or ctx is done. Until then,
+// it does not know its partitions, and so cannot hand them over.
+func (n *Node) awaitReplay(ctx context.Context) {
+	m := n.member.Load()
+	becameKnown := n.metadata.Clock.NextKnown()
+	if m == nil || !m.Metadata().Resumed() || n.metadata.Clock.Known() {
+		return
+	}
+	select {
+	case <-becameKnown:
+	case <-ctx.Done():
+	}
 }
 
 // Close stops the node and waits for all its goroutines. A node without a data directory loses its Raft log

@@ -6,6 +6,7 @@ package partition
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -147,6 +148,18 @@ func (p *Partitions) All() []*Partition {
 func (p *Partitions) Exist() bool {
 	_, version := p.table.Load()
 	return version != 0
+}
+
+// MayBeHeldBy reports whether node may be a voter of any partition, according to the local placement table.
+func (p *Partitions) MayBeHeldBy(node transport.NodeID) bool {
+	m := p.member.Load()
+	t, _, err := p.table.load()
+	if m == nil || err != nil {
+		return true
+	}
+	return t != nil && slices.ContainsFunc(t.Rows, func(r row) bool {
+		return r.hasVoterOn(node) || r.isPreviousCluster(m) // after a recovery, a row lists outdated IDs
+	})
 }
 
 // Open returns the partitions, creating them if necessary.
