@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"testing"
 	"time"
 
@@ -96,4 +97,20 @@ func TestFileStoreHoldsAtMostTwoSnapshots(t *testing.T) {
 		t.Error("Create succeeds for an index below that of the newest snapshot")
 	}
 	persist(t, f, 4)
+}
+
+// systemd, Docker and Kubernetes create the data directory with a mode of their own.
+func TestSnapshotsArePrivate(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("needs permission bits")
+	}
+	dir := t.TempDir()
+	newFileStore(t, fileStoreConfig(dir))
+	info, err := os.Stat(filepath.Join(dir, "snapshots"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if mode := info.Mode().Perm(); mode != 0o700 {
+		t.Errorf("the directory has the mode %#o, want 0700", mode)
+	}
 }
