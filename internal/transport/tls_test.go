@@ -2,10 +2,14 @@ package transport_test
 
 import (
 	"bytes"
+	"crypto/ed25519"
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"io"
+	"math/big"
 	"net"
+	"net/url"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -277,4 +281,33 @@ func TestWarningNamesRemoteHostNotClaimedAddress(t *testing.T) {
 	if text := log.String(); strings.Count(text, "WARN") != 1 || !strings.Contains(text, "address="+loopback+" ") {
 		t.Errorf("want one warning about %s:\n%s", loopback, text)
 	}
+}
+
+// crypto/x509 quotes a name that it cannot parse.
+func TestRejectionQuotesLittleOfACertificate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+		name := &url.URL{Opaque: strings.Repeat("\x01", 10_000)}
+		template := &x509.Certificate{SerialNumber: big.NewInt(1), URIs: []*url.URL{name}}
+		der, err := x509.CreateCertificate(nil, template, template, key.Public(), key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ca := testca.New("cluster")
+		stranger := ca.Config("eve")
+		stranger.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, nil
+		}
+		var mem memory
+		listener, _ := mem.Listen("alice")
+		p, addr := open(t, transport.Config{Network: &mem, Listener: listener, TLS: newTLS(t, ca.Config("alice"))})
+		if talk(t, openDialer(t, transport.Config{Network: &mem, TLS: newTLS(t, stranger)}), addr) == nil {
+			t.Fatal("the stranger is admitted")
+		}
+		synctest.Wait()
+		_, reason := p.TLSRejections()
+		if text := fmt.Sprint(reason); !strings.Contains(text, "cannot parse URI") || len(text) > 1000 {
+			t.Errorf("the reason has %d bytes, want at most 1000 about the URI: %.200s", len(text), text)
+		}
+	})
 }
