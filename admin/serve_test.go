@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -193,6 +194,46 @@ func TestClientCertificatesReplaceTokens(t *testing.T) {
 	r := newRequest(t, "GET", "https://"+addr+"/v1/status", nil)
 	if resp, err := newHTTPClient(t, anonymousConfig).Do(r); err == nil {
 		t.Errorf("request without a certificate: got status %d, want a TLS error", resp.StatusCode)
+	}
+}
+
+// A callback that reloads the server's certificate often returns nothing else.
+func TestGetConfigForClientKeepsAuthentication(t *testing.T) {
+	ca := testca.New("ca")
+	server := ca.Config("127.0.0.1")
+	server.ClientAuth, server.ClientCAs = tls.RequireAndVerifyClientCert, server.RootCAs
+	server.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		return &tls.Config{Certificates: server.Certificates}, nil
+	}
+	server.VerifyConnection = func(s tls.ConnectionState) error { return s.PeerCertificates[0].VerifyHostname("staff") }
+	server.VerifyPeerCertificate = func(_ [][]byte, chains [][]*x509.Certificate) error {
+		return chains[0][0].VerifyHostname("ops")
+	}
+	url := "https://" + startServer(t, newShop(t), server) + "/v1/status"
+	for name, test := range map[string]struct {
+		config   *tls.Config
+		admitted bool
+	}{
+		"operator":                          {ca.Config("staff", "ops"), true},
+		"no certificate":                    {&tls.Config{RootCAs: server.RootCAs}, false},
+		"rejected by VerifyConnection":      {ca.Config("ops"), false},
+		"rejected by VerifyPeerCertificate": {ca.Config("staff"), false},
+	} {
+		resp, err := newHTTPClient(t, test.config).Do(newRequest(t, "GET", url, nil))
+		if err == nil {
+			check(t, resp.Body.Close())
+		}
+		if admitted := err == nil; admitted != test.admitted {
+			t.Errorf("%s: admitted = %t, want %t; error %v", name, admitted, test.admitted, err)
+		}
+	}
+}
+
+func TestClientAuthModesAreCombined(t *testing.T) {
+	requires := &tls.Config{ClientAuth: tls.RequireAnyClientCert}
+	verifies := &tls.Config{ClientAuth: tls.VerifyClientCertIfGiven}
+	if got := inheritClientAuth(verifies, requires).ClientAuth; got != tls.RequireAndVerifyClientCert {
+		t.Errorf("ClientAuth = %v, want RequireAndVerifyClientCert", got)
 	}
 }
 
