@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -83,6 +84,24 @@ func TestUnknownOutcomesAreAudited(t *testing.T) {
 		if events, _, _ := manage.Of(cache).Events(before); errors.Is(err, imdgo.ErrUnknownOutcome) &&
 			(len(events) != 1 || events[0].Details["outcome"] != "unknown") {
 			t.Errorf("audit of error %v logged %v, want one event with outcome=unknown", err, events)
+		}
+	}
+}
+
+func TestAuditLogShortensKeysOfMapsWithoutEviction(t *testing.T) {
+	const key = "0123456789abcdef"
+	cache := newShop(t)
+	sessions, err := imdgo.OpenMap[string, string](cache, "tokens", imdgo.OnlyCopy())
+	check(t, err)
+	check(t, sessions.Set(t.Context(), key, "ada"))
+	check(t, cacheMap(t, cache, "names").Set(t.Context(), key, "ada"))
+	c := newClient(t, Handler(cache, WithoutAuth()))
+	for name, want := range map[string]string{"tokens": "0123…", "names": key} {
+		c.do("DELETE /v1/maps/"+name+"/entries/"+key, "", 204)
+		events, _, _ := manage.Of(cache).Events(0)
+		isAudit := func(e monitor.Event) bool { return e.Details["map"] == name && e.Details["key"] == want }
+		if !slices.ContainsFunc(events, isAudit) {
+			t.Errorf("got events %+v, want one with the map %s and the key %s", events, name, want)
 		}
 	}
 }
