@@ -64,3 +64,21 @@ func TestStalePlacementTableDeletesNoFiles(t *testing.T) {
 		}
 	})
 }
+
+// A starting node has applied the log entry that creates the partitions, but has yet to open them.
+func TestDeleteTagsWaitsForPlacementTable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		m := openPartitioned[int](t, c.Leader().Cache, "m", imdgo.OnlyCopy(), tagsFromKey)
+		ok(t, m.Set(ctx, "ada/phone", 1))
+		failpoint.SetHook(func(point string, node any) bool {
+			if point == "placement table loaded" && node == c.Clock().Node("n4") {
+				time.Sleep(500 * time.Millisecond)
+			}
+			return false
+		})
+		defer failpoint.SetHook(func(string, any) bool { return false })
+		ok(t, c.Start("n4").Cache.DeleteTags(ctx, "ada"))
+		wantResults(t, readLatest(m, "ada/phone"), "nothing")
+	})
+}
