@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/snapshot"
 )
@@ -170,5 +172,21 @@ func TestTrackerForgetsTheVersionsOfAReplacedState(t *testing.T) {
 	r.Reset()
 	if got := r.History.Key(sessions.Name, "k"); got.Changed > got.Now {
 		t.Errorf("changed at version %d of %d, so no load can ever be stored", got.Changed, got.Now)
+	}
+}
+
+func TestRemovingKeyWithHashZeroAffectsNoOtherKey(t *testing.T) {
+	const chosen = "d9bdaaaaaaaaaaaauqtcxt53"
+	if hash := xxhash.Sum64String(chosen); hash != 0 {
+		t.Fatalf("the key has the hash %d", hash)
+	}
+	r := newReplica(t)
+	tracking, _ := r.History.Track(sessions.Name, "tracked")
+	defer tracking.Stop()
+	r.do(1, del(chosen))
+	for key, want := range map[string]uint64{chosen: 1, "tracked": 0, "untracked": 0} {
+		if got := r.History.Key(sessions.Name, key).Changed; got != want {
+			t.Errorf("%s changed at version %d, want %d", key, got, want)
+		}
 	}
 }

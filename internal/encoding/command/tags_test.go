@@ -44,3 +44,10 @@ func TestInvalidTagsAreMalformed(t *testing.T) {
 		}
 	}
 }
+
+func TestTagHashIsTruncatedSHA256(t *testing.T) {
+	const want uint64 = 0xba7816bf8f01cfea // the first example of FIPS 180-2
+	if got := HashTag("abc"); got != want {
+		t.Errorf("HashTag() = %#x, want %#x", got, want)
+	}
+}
