@@ -103,7 +103,7 @@ test/system/lint:    export IMDGO_LONG := 1
 
 test/system/chaos: test/slowdisk
 test/slowdisk:
-	go test -tags chaos -run 'SlowDisk|BlockedStateMachine|StalePlacementTable|NonVoterLeader' ./test/integration
+	go test -tags chaos -run 'SlowDisk|BlockedStateMachine|PlacementTable|NonVoterLeader' ./test/integration
 
 .PHONY: lint lint/rules lint/root lint/workflows $(MODULE_NAMES:%=lint/%)
 lint: lint/rules lint/root lint/workflows $(ROUTINE_MODULES:%=lint/%) ## Check the project's rules, and run the linters
@@ -169,6 +169,7 @@ chaos: ## Inject faults into clusters for CHAOS_TIME, and check every response
 	go -C test/system/chaos run . -seed $(CHAOS_SEED) -for $(CHAOS_TIME)
 	@# Seeds that end in 50 to 74 use invalidation maps, and a short search may not reach them.
 	go -C test/system/chaos run . -workloads freshness,invalidations,tags -seed 50 -count 10
+	go -C test/system/chaos run . -place histories -faults handovers -count 30
 ifeq ($(shell uname),Linux)
 	@# Real processes: seed 1 uses data directories, and seed 7 does not.
 	go -C test/system/chaos run . -place real -seed 1 -count 1 -for 2m

@@ -15,6 +15,9 @@ import (
 	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
 )
 
+// handovers is the value of the -faults flag that selects only histories of handovers.
+const handovers = "handovers"
+
 // runHistory runs a history in fake time.
 func runHistory(t *testing.T, seed uint64, o options) (r report) {
 	//nolint:staticcheck // SA1019: Raft draws its timeouts from this source, and a seed should repeat the run
@@ -29,6 +32,7 @@ func runHistory(t *testing.T, seed uint64, o options) (r report) {
 		Seed:      seed,
 		Only:      o.events,
 		Workloads: historyWorkloads(seed, o),
+		Handovers: o.faults == handovers,
 		Dir:       dir,
 		Log:       slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}),
 	}

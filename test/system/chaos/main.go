@@ -27,7 +27,11 @@
 // is reduced to the necessary events. From seed 113, every tenth history has an autoscaled service, and
 // from seed 117, a Deployment of one to three pods. From seed 50,000, new pods can be refused at first, and
 // names can resolve late. From seed 60,000, a hotfix can replace the crashed pods of such a Deployment, and
-// every fifth history has listed hosts with a smaller WithMinInstances.
+// every fifth history has listed hosts with a smaller WithMinInstances. From seed 70,008, every tenth consists
+// of handovers: nodes with slow disks close, leave, crash and start while their partitions move. This command
+// runs only those:
+//
+//	go -C test/system/chaos run . -place histories -faults handovers -count 300
 //
 // # Extending the harness
 //   - A new guarantee: add a workload and its checker; see package workload.
@@ -128,7 +132,8 @@ func parse(args []string) (o options, err error) {
 	f.DurationVar(&o.duration, "for", time.Minute, "how long to search; with -mutants, for each bug")
 	f.StringVar(&o.place, "place", simulation, "what to run: simulated, real or histories")
 	f.StringVar(&o.workloads, "workloads", allWorkloads, "the comma-separated workloads to choose from")
-	f.StringVar(&o.faults, "faults", "", "use only the faults whose names contain this `text`; not for histories")
+	f.StringVar(&o.faults, "faults", "",
+		"use only the faults whose names contain this `text`; histories support only "+handovers)
 	f.StringVar(&o.bug, "bug", "", "the `name` of a planted bug; with -mutants, a comma-separated list")
 	f.BoolVar(&o.mutants, "mutants", false, "search for each planted bug")
 	f.BoolVar(&o.worker, "worker", false, "internal: execute runs in this process")

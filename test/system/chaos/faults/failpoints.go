@@ -26,6 +26,8 @@ var actionsByPoint = map[string][]Action{
 	"leader checked":      {Halt, Repeat}, // Repeat makes a follower campaign needlessly
 
 	"placement table loaded": {Halt},
+	"epoch written":          {Halt},
+	"missing voter chosen":   {Halt},
 }
 
 // Points returns the sorted names of the failpoints.

@@ -26,6 +26,7 @@ type Config struct {
 	// Only lists the events to run, numbered from 1. Empty means all.
 	Only      []int
 	Workloads []string // see [Workloads]
+	Handovers bool     // run a history of handovers, whatever the seed
 	Dir       string   // for data directories
 	Log       slog.Handler
 }
@@ -51,6 +52,9 @@ type Result struct {
 func Run(cfg Config) (r Result, check func(*Result)) {
 	w := newWorld(cfg)
 	p := &planner{Rand: rand.New(rand.NewPCG(cfg.Seed, 3)), world: w, rollingReplacement: cfg.Seed%rollingEvery == 0}
+	if cfg.Handovers || isHandover(cfg.Seed) {
+		return p.runHandovers(cfg), func(*Result) {}
+	}
 	p.generateWorld()
 	switch {
 	case p.rollingReplacement:
@@ -113,11 +117,7 @@ func (p *planner) execute(cfg Config) (r Result, check func(*Result)) {
 	for _, n := range w.nodes() {
 		n.stop()
 	}
-	w.closing.Wait()
-	w.observers.Wait()
-	if err := w.network.Close(); err != nil {
-		panic(err)
-	}
+	w.close()
 	for _, run := range runs {
 		r.Calls += run.Calls()
 		r.Trace = append(r.Trace, run.Trace()...)
@@ -144,9 +144,9 @@ func newWorld(cfg Config) *world {
 		clock:      imdgotest.NewClock(),
 		dns:        &dnsServer{rand: rand.New(rand.NewPCG(cfg.Seed, 4))},
 		seed:       cfg.Seed,
-		autoscaled: isAutoscaled(cfg.Seed),
-		small:      isSmall(cfg.Seed),
-		listed:     isListed(cfg.Seed),
+		autoscaled: isAutoscaled(cfg.Seed) && !cfg.Handovers,
+		small:      isSmall(cfg.Seed) && !cfg.Handovers,
+		listed:     isListed(cfg.Seed) && !cfg.Handovers,
 		dir:        cfg.Dir,
 		log:        cfg.Log,
 		start:      start,
@@ -156,6 +156,15 @@ func newWorld(cfg Config) *world {
 		owners:     map[string]*service{},
 		clusters:   map[string]string{},
 		formations: map[string]*formation{},
+	}
+}
+
+// close waits for the stopped processes, and closes the network.
+func (w *world) close() {
+	w.closing.Wait()
+	w.observers.Wait()
+	if err := w.network.Close(); err != nil {
+		panic(err)
 	}
 }
 
@@ -240,8 +249,7 @@ func (p *planner) repair() {
 			if n.addr.IsValid() {
 				n.run(s.seeds, n.addr)
 			} else {
-				p.numAddrs++
-				n.run(s.seeds, netip.AddrFrom4([4]byte{10, 0, 0, p.numAddrs}))
+				n.run(s.seeds, p.newAddr())
 			}
 		}
 	}

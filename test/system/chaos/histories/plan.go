@@ -263,11 +263,16 @@ func (p *planner) launch(n *node, text string, seeds []*node) {
 		n.plannedAddr, previous.plannedAddr = previous.plannedAddr, netip.Addr{}
 		text += fmt.Sprintf(" at %v, the previous address of %s", n.plannedAddr, previous.name)
 	} else if !n.plannedAddr.IsValid() || (n.addrsChange && p.IntN(2) == 0) {
-		p.numAddrs++
-		n.plannedAddr = netip.AddrFrom4([4]byte{10, 0, 0, p.numAddrs})
+		n.plannedAddr = p.newAddr()
 		text += fmt.Sprintf(" at %v", n.plannedAddr)
 	}
 	addr := n.plannedAddr
 	n.plannedSeeds = seeds
 	p.add(text, func() { n.run(seeds, addr) })
+}
+
+// newAddr returns an address that no node has had.
+func (p *planner) newAddr() netip.Addr {
+	p.numAddrs++
+	return netip.AddrFrom4([4]byte{10, 0, 0, p.numAddrs})
 }

@@ -90,9 +90,10 @@ type service struct {
 	mixedSeeds  bool // the nodes started with two different seed lists, and no deployment has followed yet
 	seedsChange bool // the seeds change during the history
 	maxVoters   int
-	voterDrops  []span // periods in which Close or Recover may have deliberately removed a voter
-	firstName   byte   // the one-letter name of the first member
-	numMembers  int    // the number of members created
+	options     []imdgo.Option // further options of its nodes
+	voterDrops  []span         // periods in which Close or Recover may have deliberately removed a voter
+	firstName   byte           // the one-letter name of the first member
+	numMembers  int            // the number of members created
 
 	commits    *workload.Run // the run of the workloads that commit to a database
 	hasCommits bool          // there is such a workload
@@ -133,12 +134,20 @@ type node struct {
 
 	currentSeeds []*node      // the seeds of the current process
 	number       int          // sequence number of the current process, starting at 1
+	numCopies    int          // how often its data directory was replaced with a copy
 	cache        *imdgo.Cache // nil while the node is not running
 	caller       *call.Caller
 }
 
 // hasStaticIPs reports whether the nodes' data directories belong to IP addresses, which therefore never change hands.
 func (s *service) hasStaticIPs() bool { return s.durable && s.discovery == byDNS }
+
+// needsClusterName reports whether only a name can keep the service apart from another. Members also compare their
+// seeds, unless those are identical, but the clients of a workload that commits do not.
+func (s *service) needsClusterName() bool {
+	hasSameSeeds := s.discovery == byName && s.title() != s.name
+	return hasSameSeeds || (s.hasCommits && len(s.services) > 1)
+}
 
 // seedArgs returns the arguments for WithMembers.
 func (s *service) seedArgs(seeds []*node) (members []string) {
@@ -151,6 +160,8 @@ func (s *service) seedArgs(seeds []*node) (members []string) {
 	return members
 }
 
+func (n *node) dataDir() string { return filepath.Join(n.dir, fmt.Sprint(n.name, ".", n.numCopies)) }
+
 // newCache starts the cache of a node. An extra process has no host name, so its data directory may belong to its
 // previous address. newCache then removes the directory, as the error advises.
 func (n *node) newCache(opts []imdgo.Option) (*imdgo.Cache, error) {
@@ -158,7 +169,7 @@ func (n *node) newCache(opts []imdgo.Option) (*imdgo.Cache, error) {
 		return imdgo.New(opts...)
 	}
 	n.closing.Wait() // a killed process still locks its data directory
-	dir := filepath.Join(n.dir, n.name)
+	dir := n.dataDir()
 	opts = append(opts, imdgo.WithDataDir(dir))
 	cache, err := imdgo.New(opts...)
 	hasOtherAddress := err != nil && strings.Contains(err.Error(), "belongs to instance")
@@ -211,9 +222,10 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 	if n.minInstances > 0 {
 		opts = append(opts, imdgo.WithMinInstances(n.minInstances))
 	}
-	if n.discovery == byName && n.title() != n.service.name { // identical seeds cannot tell the services apart
+	if n.needsClusterName() {
 		opts = append(opts, imdgo.WithClusterName(n.namespace))
 	}
+	opts = append(opts, n.options...)
 	cache, err := n.newCache(opts)
 	if err != nil {
 		panic(fmt.Sprintf("starting %s: %v", n.name, err)) // the crash is reported as a violation
