@@ -15,6 +15,7 @@ type Load struct {
 	client    *Client
 	id        uint64
 	format    command.Format
+	renewFor  time.Duration
 	busySince time.Time // when Acquire received its response, and thus since when Busy keys have been waiting
 
 	mu    sync.Mutex  // guards the fields below
@@ -22,9 +23,9 @@ type Load struct {
 	timer *time.Timer // renews or releases them
 }
 
-// Load returns a new Load of values in the given format.
-func (c *Client) Load(format command.Format) *Load {
-	return &Load{client: c, id: c.manager.lastID.Add(1), format: format}
+// Load returns a new Load of values in the given format. It renews its leases for at most renewFor.
+func (c *Client) Load(format command.Format, renewFor time.Duration) *Load {
+	return &Load{client: c, id: c.manager.lastID.Add(1), format: format, renewFor: renewFor}
 }
 
 // Response is the leader's response to a request for load leases.
@@ -43,7 +44,7 @@ func (l *Load) keySet(keys []string) keySet {
 }
 
 // Acquire requests leases on keys, and waits for the response until deadline. old holds the versions of the entries to
-// replace, or zeros. The granted leases are renewed until ctx is done.
+// replace, or zeros. The renewals of the granted leases end early if ctx is done.
 //
 // Acquire may be called only once. The caller must call Release, even after an error, because the request may still
 // arrive.
@@ -91,7 +92,7 @@ func (l *Load) schedule(d time.Duration, f func()) {
 func (l *Load) renew(ctx context.Context, since uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.held) == 0 || ctx.Err() != nil {
+	if len(l.held) == 0 || ctx.Err() != nil || time.Since(l.busySince) >= l.renewFor {
 		return
 	}
 	l.timer.Reset(pollInterval)

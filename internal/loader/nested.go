@@ -19,6 +19,7 @@ type scope struct {
 	mapName string
 	depth   int     // the number of calls that have skipped the cache, up to this one
 	caller  *timing // nil unless the function runs for a request
+	fetch   *fetch  // the innermost one that waits for the function, or nil
 
 	// isPartitioned is true if the function loads for a partitioned map, or for a call that has skipped the cache
 	// because of one. It is set when the scope is created. The calls within it skip the cache too; see skipsCacheIn.
@@ -34,6 +35,7 @@ func (s *scope) inner(mapName string, isPartitioned bool) *scope {
 	if s != nil {
 		inner.depth += s.depth
 		inner.caller = s.caller
+		inner.fetch = s.fetch
 	}
 	return inner
 }

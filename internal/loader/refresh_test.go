@@ -183,3 +183,45 @@ func TestRefreshThatHangsDoesNotStopThoseOfOtherNodes(t *testing.T) {
 		f.equal("value", f.read(maps[2], 0, db), want)
 	})
 }
+
+func firstKeys(n int) (keys []int) {
+	for key := range n {
+		keys = append(keys, key)
+	}
+	return keys
+}
+
+func TestBatchIsRefreshedWithOneQuery(t *testing.T) {
+	for kind, open := range kinds {
+		t.Run(kind, func(t *testing.T) {
+			run(t, 1, func(f *fixture) {
+				m, db := open(f, 0, "m", imdgo.TTL(time.Hour), imdgo.RefreshAfter(10*time.Second)), newDatabase(quick)
+				page := firstKeys(51)
+				f.readMany(m, db, page[:50]...)
+				time.Sleep(8 * time.Second)
+				for range 30 {
+					f.readMany(m, db, page...)
+					time.Sleep(100 * ms)
+				}
+				f.wantBatches(db, page[:50], page[50:], page[:50]) // the young entry is left alone
+			})
+		})
+	}
+}
+
+// An entry that is not due is read without a check for a newer local value, so its callers could go back to it.
+func TestRefreshesAreNotCombinedInAnOutage(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m, db := f.replicated(1, "m", imdgo.TTL(time.Hour), imdgo.RefreshAfter(10*time.Second)), newDatabase(quick)
+		page := firstKeys(100)
+		f.readMany(m, newDatabase(quick), page...)
+		time.Sleep(5 * time.Second)
+		f.cluster.Isolate(f.nodes[1].Name)
+		defer f.cluster.Heal()
+		time.Sleep(4500 * ms) // half of the entries are due
+		f.readMany(m, db, page...)
+		time.Sleep(settle)
+		f.wantQueries(db, 1)
+		atMost(f, "refreshed keys", len(db.batches[0]), 80)
+	})
+}
