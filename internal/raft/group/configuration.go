@@ -22,6 +22,8 @@ type Configuration struct {
 
 	scan       changeScan
 	lastResend atomic.Pointer[time.Time] // when AddLearner last triggered replication
+
+	isAddingLearner atomic.Bool // see startAddingLearner
 }
 
 // submit submits a configuration change, and waits until it completes or the replica stops. It cannot
@@ -97,7 +99,7 @@ func (c *Configuration) AddLearner(node transport.NodeID) (ready bool) {
 		return false
 	}
 	if !r.Servers().Contains(node) {
-		r.life.calls.Go(func() { _ = c.AddNonvoter(node) }) // on failure, the next call retries
+		c.startAddingLearner(node)
 		return false
 	}
 	if r.MatchIndex(node)+maxLearnerLag >= r.raft.LastIndex() {
@@ -110,6 +112,20 @@ func (c *Configuration) AddLearner(node transport.NodeID) (ready bool) {
 		r.Leadership.triggerReplication()
 	}
 	return false
+}
+
+// startAddingLearner adds a non-voter in the background, unless that is already in progress. On a slow disk, repeated
+// requests would pile up. Raft would still be appending them when the epoch is sealed, so the learner would lack the
+// end of the log, and have to start over.
+func (c *Configuration) startAddingLearner(node transport.NodeID) {
+	wasAdding := c.isAddingLearner.Swap(true)
+	if wasAdding {
+		return
+	}
+	c.replica.life.calls.Go(func() {
+		defer c.isAddingLearner.Store(false)
+		_ = c.AddNonvoter(node) // on failure, the next call of AddLearner retries
+	})
 }
 
 // RemoveLearner removes a non-voter that [Configuration.AddLearner] added.
