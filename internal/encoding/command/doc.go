@@ -11,6 +11,7 @@
 //	           kind member bytes limit share          (limit)
 //	           kind flags                             (defer)
 //	           kind bytes                             (victims, see [Victims])
+//	           kind headroom                          (headroom, only after victims)
 //	batch    = origin firstPending first base count size op*
 //	op       = kind timeout body
 //
