@@ -197,13 +197,14 @@ func TestClientCertificatesReplaceTokens(t *testing.T) {
 	}
 }
 
-// A callback that reloads the server's certificate often returns nothing else.
+// A callback that reloads the server's certificate easily omits the rest of the configuration.
 func TestGetConfigForClientKeepsAuthentication(t *testing.T) {
 	ca := testca.New("ca")
 	server := ca.Config("127.0.0.1")
 	server.ClientAuth, server.ClientCAs = tls.RequireAndVerifyClientCert, server.RootCAs
 	server.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
-		return &tls.Config{Certificates: server.Certificates}, nil
+		acceptAll := func(tls.ConnectionState) error { return nil }
+		return &tls.Config{Certificates: server.Certificates, VerifyConnection: acceptAll}, nil
 	}
 	server.VerifyConnection = func(s tls.ConnectionState) error { return s.PeerCertificates[0].VerifyHostname("staff") }
 	server.VerifyPeerCertificate = func(_ [][]byte, chains [][]*x509.Certificate) error {
