@@ -99,12 +99,15 @@ func TestFileStoreHoldsAtMostTwoSnapshots(t *testing.T) {
 	persist(t, f, 4)
 }
 
-// systemd, Docker and Kubernetes create the data directory with a mode of their own.
+// Docker or a restored backup may have created the directories with another mode.
 func TestSnapshotsArePrivate(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("needs permission bits")
 	}
 	dir := t.TempDir()
+	if err := os.Mkdir(filepath.Join(dir, "snapshots"), 0o755); err != nil {
+		t.Fatal(err)
+	}
 	newFileStore(t, fileStoreConfig(dir))
 	info, err := os.Stat(filepath.Join(dir, "snapshots"))
 	if err != nil {
