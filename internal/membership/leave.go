@@ -42,16 +42,13 @@ func (m *Member) Leave(ctx context.Context) error {
 	}
 }
 
-// checkAllLeaving returns an error unless every member is leaving, in which case nobody needs the entries.
+// checkAllLeaving returns an error unless all other members are leaving too, in which case nobody needs the entries.
 func (ps *peers) checkAllLeaving(ctx context.Context) error {
-	if !ps.isLeaving() {
-		return errNotLeaving
-	}
 	names := ps.metadata.Servers().Names()
 	responses := ps.poll(ctx, names).responses
 	for _, name := range names {
 		if name != ps.metadata.Name && !responses[name].Leaving {
-			return fmt.Errorf("%s remains a member, but cannot take over as a voter", name)
+			return fmt.Errorf("%s remains a member, but has not taken over the entries", name)
 		}
 	}
 	return nil
@@ -72,10 +69,13 @@ func (l *leadership) checkRemoval(ctx context.Context, node transport.NodeID) er
 	if !applied {
 		return cmp.Or(ctx.Err(), errNotLeader)
 	}
-	if l.cfg.MayHoldPartition(node) && l.peers.checkAllLeaving(ctx) != nil {
-		return fmt.Errorf("no other member has taken over the partitions of %s", node.Name())
+	switch {
+	case !l.cfg.MayHoldPartition(node):
+		return nil
+	case l.isLeaving():
+		return l.peers.checkAllLeaving(ctx)
 	}
-	return nil
+	return fmt.Errorf("no other member has taken over the partitions of %s", node.Name())
 }
 
 // awaitLeaveResponses waits until this node has responded to all pending leave requests.
@@ -118,7 +118,8 @@ func (m *Member) tryLeave(ctx context.Context) error {
 	if addr, ok := m.findLeader(members); ok {
 		return m.requestLeave(ctx, addr)
 	}
-	if m.wasReplaced(members) {
+	hasFiles := m.metadata.IsDurable() && m.cfg.MayHoldPartition(m.metadata.ID()) // which a recovery may need
+	if m.wasReplaced(members) && !hasFiles {
 		return nil
 	}
 	return errs.ErrNoLeader

@@ -31,6 +31,8 @@ const (
 	maxLeaveTimeout = 10 * time.Second
 	// exitPollInterval is how often WhileQuorumPossible checks whether the voters have exited.
 	exitPollInterval = 100 * time.Millisecond
+	// placementPollInterval is how often Leave checks whether the node knows its partitions.
+	placementPollInterval = 10 * time.Millisecond
 )
 
 // closeState holds the state of a node's shutdown.
@@ -46,7 +48,9 @@ func (n *Node) AnnounceLeave() { n.process.MarkLeaving() }
 
 // leaveAdvice follows the error of a node that has kept its data directory.
 const leaveAdvice = "the data directory is kept: start this instance and all other members, " +
-	"and call Leave again after WaitReady"
+	"and call Leave again after WaitReady, with enough time to move the partitions"
+
+var errNoPlacement = errors.New("node has partitions on disk, but has not caught up with its cluster")
 
 // Leave removes the node from its cluster permanently, and closes it. A leader first transfers the
 // leadership. If the removal does not complete before ctx is done or Close is called, Leave closes the node
@@ -58,29 +62,23 @@ func (n *Node) Leave(ctx context.Context) error {
 	ctx, cancel := n.metadata.Writes.WithTimeout(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.tasks.ctx, cancel)()
-	n.awaitReplay(ctx)
 	transferErr := n.transferReplicas(ctx, true)
-	err := n.withMember((*membership.Member).Leave)(ctx)
+	for n.partitions.AwaitsPlacement() && n.Failure() == nil && ctx.Err() == nil {
+		wait.Sleep(ctx, placementPollInterval) // before withMember, which keeps the node from joining
+	}
+	err := n.withMember(func(m *membership.Member, ctx context.Context) error {
+		if n.partitions.AwaitsPlacement() {
+			return errors.Join(errNoPlacement, ctx.Err())
+		}
+		return m.Leave(ctx)
+	})(ctx)
 	if err == nil {
 		n.closing.leftCluster.Store(true)
+		err = n.lossError(transferErr)
 	} else if n.dir != nil {
 		err = fmt.Errorf("%w; %s", cmp.Or(transferErr, err), leaveAdvice) // a failed transfer has used up the time
 	}
 	return errors.Join(err, n.Close())
-}
-
-// awaitReplay waits until a node that has restarted from its data directory has caught up, or ctx is done. Until then,
-// it does not know its partitions, and so cannot hand them over.
-func (n *Node) awaitReplay(ctx context.Context) {
-	m := n.member.Load()
-	becameKnown := n.metadata.Clock.NextKnown()
-	if m == nil || !m.Metadata().Resumed() || n.metadata.Clock.Known() {
-		return
-	}
-	select {
-	case <-becameKnown:
-	case <-ctx.Done():
-	}
 }
 
 // Close stops the node and waits for all its goroutines. A node without a data directory loses its Raft log
@@ -155,6 +153,9 @@ func (n *Node) hasQuorumExited(ctx context.Context) bool {
 // prepareShutdown leaves the cluster, or transfers the leadership. It returns an error if the last replica
 // of a partition is lost with this node.
 func (n *Node) prepareShutdown() error {
+	if n.closing.leftCluster.Load() {
+		return nil
+	}
 	transferErr := n.transferReplicas(n.tasks.ctx, false)
 	depart := func(m *membership.Member, ctx context.Context) error { return n.depart(ctx, m) }
 	if err := n.withMember(depart)(n.tasks.ctx); err != nil {

@@ -4,6 +4,7 @@
 package partition
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -160,6 +161,23 @@ func (p *Partitions) MayBeHeldBy(node transport.NodeID) bool {
 	return t != nil && slices.ContainsFunc(t.Rows, func(r row) bool {
 		return r.hasVoterOn(node) || r.isPreviousCluster(m) // after a recovery, a row lists outdated IDs
 	})
+}
+
+// AwaitsPlacement reports whether this node has the files of a partition whose current row it has yet to apply, as
+// after a restart or a recovery. Until then, it can neither hand them over nor tell whether they are needed.
+func (p *Partitions) AwaitsPlacement() bool {
+	m := p.member.Load()
+	if m != nil && m.HasEntries() && !p.Exist() {
+		return false
+	}
+	all := p.All()
+	for i := range cmp.Or(len(all), MaxCount) {
+		hasRow := all != nil && all[i].currentRow.Load() != nil
+		if !hasRow && p.storage.newestEpoch(i) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // Open returns the partitions, creating them if necessary.

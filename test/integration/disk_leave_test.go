@@ -124,11 +124,47 @@ func TestAllMembersLeaveConcurrently(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := durableCluster(t, t.TempDir())
+		c := imdgotest.NewCluster(t, 5, imdgotest.WithDataDirs(t.TempDir()))
 		ok(t, openPartitioned[int](t, c.Leader().Cache, "m").Set(ctx, "k", 1))
 		slowLinks(c, time.Millisecond)
-		wantFasterThan(t, time.Second, func() { leaveTogether(c, "n1", "n2", "n3") })
+		wantFasterThan(t, 2*time.Second, func() { leaveTogether(c, "n1", "n2", "n3", "n4", "n5") })
 	})
+}
+
+// n2 is between two clusters, and the new one needs its partitions.
+func TestLeaveDuringRecoveryHandsPartitionsOver(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	for _, delay := range []time.Duration{0, time.Second + 20*time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			c := imdgotest.NewCluster(t, 4, imdgotest.WithDataDirs(t.TempDir()),
+				imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
+			n1 := c.Node("n1").Cache
+			m := openPartitioned[int](t, n1, "m")
+			ok(t, m.SetMany(ctx, valuesFor(manyKeys("k", 50), 1)))
+			slowLinks(c, time.Millisecond)
+			time.Sleep(3 * time.Second) // the age of the statistics
+			surviving := 0
+			for _, p := range n1.Cluster().Partitions() {
+				if p.Leader == nodeID(c.Node("n1")) || p.Leader == nodeID(c.Node("n2")) {
+					surviving += int(p.Entries)
+				}
+			}
+			c.Kill("n3")
+			c.Kill("n4")
+			time.Sleep(5 * time.Second)
+			var leaving sync.WaitGroup
+			leaving.Go(func() {
+				time.Sleep(delay)
+				c.Leave("n2")
+			})
+			time.Sleep(time.Second)
+			ok(t, n1.Cluster().Recover(ctx))
+			leaving.Wait()
+			c.WaitReady()
+			wantResults(t, result(m.Len(ctx)), result(surviving, nil))
+		})
+	}
 }
 
 func leaveTogether(c *imdgotest.Cluster, names ...string) {
