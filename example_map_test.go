@@ -64,7 +64,7 @@ func ExampleOpenMap_invalid() {
 	// Output:
 	// true
 	// opening map "accounts": imdgo: invalid: unsupported value:
-	// account.balance: the field is unexported; use a Codec[*account]
+	// account.balance: the field is unexported; export it, or use a Codec[*account]
 	// account.Zone.name: the field is unexported; use a Codec[*time.Location]
 	// (to leave out a field of your own, tag it msgpack:"-"; one Codec for the whole value covers all fields)
 	// (to cache such values as they are, and share only their invalidation, use OpenInvalidationMap)

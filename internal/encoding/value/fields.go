@@ -53,7 +53,7 @@ func (b *planner) addMembers(p *Plan) {
 		case sf.Name == "_", !sf.IsExported() && !sf.Anonymous && sf.Type.Size() == 0: // holds no state
 			b.lossy = true
 		case !b.isAccessible(sf):
-			b.reject(p, "."+sf.Name, "the field is unexported")
+			b.rejectUnexported(p, sf)
 		case tag.HasOption("intern"):
 			b.reject(p, "."+sf.Name, "the tag option intern is not supported")
 		default:

@@ -12,12 +12,18 @@ var ErrUnsupported = errors.New("unsupported value")
 
 // A rejection is a reason why a type cannot be stored.
 type rejection struct {
-	path   string // "." and a field's name, or "" if the reason concerns the whole type
-	reason string
+	path       string // "." and a field's name, or "" if the reason concerns the whole type
+	reason     string
+	unexported reflect.Type // the type of the field, if it is rejected for being unexported
 }
 
 func (b *planner) reject(p *Plan, path, reason string) {
-	p.rejections = append(p.rejections, rejection{path, reason})
+	p.rejections = append(p.rejections, rejection{path: path, reason: reason})
+	b.rejected = true
+}
+
+func (b *planner) rejectUnexported(p *Plan, f reflect.StructField) {
+	p.rejections = append(p.rejections, rejection{"." + f.Name, "the field is unexported", f.Type})
 	b.rejected = true
 }
 
@@ -67,17 +73,28 @@ type report struct {
 }
 
 func (r *report) visit(p *Plan, path string) {
+	if isLock(p.typ) && len(p.rejections) > 0 {
+		r.addLock(path, p.typ)
+		return
+	}
 	pkg := p.typ.PkgPath()
 	isForeign := pkg != "" && pkg != r.ownPackage
 	if isForeign || isProtobuf(p.typ) {
 		inner, reason := firstRejection(p, make(map[*Plan]bool))
 		if reason != "" {
-			r.add(path+inner, reason, p.typ)
+			r.add(path+inner, reason, "use "+codecFor(p.typ))
 		}
 		return
 	}
 	for _, rejected := range p.rejections {
-		r.add(path+rejected.path, rejected.reason, p.typ)
+		switch {
+		case rejected.unexported == nil:
+			r.add(path+rejected.path, rejected.reason, "use "+codecFor(p.typ))
+		case isLock(rejected.unexported):
+			r.addLock(path+rejected.path, rejected.unexported)
+		default:
+			r.add(path+rejected.path, rejected.reason, "export it, or use "+codecFor(p.typ))
+		}
 	}
 	if r.visited[p] {
 		return
@@ -88,8 +105,20 @@ func (r *report) visit(p *Plan, path string) {
 	}
 }
 
-func (r *report) add(path, reason string, t reflect.Type) {
-	r.lines = append(r.lines, fmt.Sprintf("%s: %s; use %s", path, reason, codecFor(t)))
+func (r *report) add(path, reason, remedy string) {
+	r.lines = append(r.lines, fmt.Sprintf("%s: %s; %s", path, reason, remedy))
+}
+
+func (r *report) addLock(path string, t reflect.Type) {
+	r.add(path, fmt.Sprintf("a %s works only within its process", t), `remove the field, or tag it msgpack:"-"`)
+}
+
+// isLock reports whether t is, or points to, a type of package sync that holds no data.
+func isLock(t reflect.Type) bool {
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	return t.PkgPath() == "sync" && t.Name() != "Map"
 }
 
 // codecFor returns the option that lets a map store values of type t.

@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"reflect"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 	"unsafe"
@@ -42,8 +43,9 @@ func TestNewPlanNamesTheFieldThatCannotBeStored(t *testing.T) {
 	rejectType[order](t, "order"+done)
 	rejectType[*order](t, "*order"+done)
 	rejectType[map[string][]*order](t, "map[string][]*order[][]"+done)
-	rejectType[unexported](t, "unexported.name: the field is unexported; use a Codec[*unexported]")
-	rejectType[embedsNumber](t, "embedsNumber.label: the field is unexported; use a Codec[*embedsNumber]")
+	rejectType[unexported](t, "unexported.name: the field is unexported; export it, or use a Codec[*unexported]")
+	rejectType[embedsNumber](t,
+		"embedsNumber.label: the field is unexported; export it, or use a Codec[*embedsNumber]")
 	rejectType[func()](t, "func(): a func cannot be encoded; use a Codec[*func()]")
 	rejectType[unsafe.Pointer](t, "unsafe.Pointer: a unsafe.Pointer cannot be encoded; use a Codec[*unsafe.Pointer]")
 	rejectType[[]uintptr](t, "[]uintptr[]: a uintptr cannot be encoded; use a Codec[*uintptr]")
@@ -59,6 +61,16 @@ func TestNewPlanNamesTheFieldThatCannotBeStored(t *testing.T) {
 	// A precision of 200 bits would come back as 64 bits.
 	rejectType[[]*big.Float](t, "[]*big.Float[]: the text of a big.Float does not keep its precision; "+
 		"use a Codec[*big.Float]")
+}
+
+func TestErrorAdvisesToLeaveOutALock(t *testing.T) {
+	type counter struct {
+		mu *sync.RWMutex
+		sync.Mutex
+	}
+	_ = counter{}.mu
+	const advice = ` works only within its process; remove the field, or tag it msgpack:"-"`
+	rejectType[counter](t, "counter.mu: a *sync.RWMutex"+advice, "counter.Mutex: a sync.Mutex"+advice)
 }
 
 // generated has the shape of a protobuf message.
@@ -85,13 +97,13 @@ func TestErrorListsAllFieldsWithACodecForEach(t *testing.T) {
 	const proto = ".state: the field is unexported; use Codec(proto.Marshal, proto.Unmarshal) for generated"
 	rejectType[*generated](t, "*generated"+proto)
 	rejectType[account](t,
-		"account.internal: the field is unexported; use a Codec[*account]",
+		"account.internal: the field is unexported; export it, or use a Codec[*account]",
 		"account.generated"+proto,
 		"account.Profile.Zones[].name: the field is unexported; use a Codec[*time.Location]",
 		"account.Pool.Roots.byName: the field is unexported; use a Codec[*x509.CertPool]",
 		"account.Request.Transport: an interface with methods cannot be decoded; use a Codec[*http.Client]",
-		"account.A.name: the field is unexported; use a Codec[*unexported]",
-		"account.B.name: the field is unexported; use a Codec[*unexported]",
+		"account.A.name: the field is unexported; export it, or use a Codec[*unexported]",
+		"account.B.name: the field is unexported; export it, or use a Codec[*unexported]",
 		"account.Messages[]"+proto)
 }
 
