@@ -20,6 +20,7 @@ import (
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 	"github.com/inelpandzic/imdgo/internal/testutil/testproxy"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
@@ -382,4 +383,15 @@ func TestDoctorOnBrokenClusters(t *testing.T) {
 	c.Kill("n3")
 	until("recover n1", exitOK)
 	until("status", exitOK, "missing")
+}
+
+func TestSummaryOfASmallCache(t *testing.T) {
+	var out strings.Builder
+	s := openapi.Status{Voters: 1, Entries: 1, Maps: 1, EntryBytes: 180, EntryBudgetBytes: 3 << 20, UsedBytes: 1536}
+	printSummary(printer{out: &out}, &s, memberList{})
+	for _, want := range []string{"1 voter, 0 non-voters", "180 B of 3.0 MiB", "1.5 KiB", "1 in 1 map\n"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the summary lacks %q:\n%s", want, &out)
+		}
+	}
 }

@@ -26,7 +26,24 @@ func withCommas[N int | uint64 | int64](n N) string {
 	return s
 }
 
-func formatMiB(bytes int64) string { return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20)) }
+// formatSize formats a number of bytes in the largest unit, up to MiB, that it fills.
+func formatSize(bytes int64) string {
+	switch {
+	case bytes < 1<<10:
+		return fmt.Sprintf("%d B", bytes)
+	case bytes < 1<<20:
+		return fmt.Sprintf("%.1f KiB", float64(bytes)/(1<<10))
+	}
+	return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20))
+}
+
+// countOf returns n with a noun, such as "1 map" or "2 maps".
+func countOf(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
 
 // printTable writes aligned columns. head lists the column titles, separated by "|".
 func printTable(to printer, head string, rows func(row func(cells ...any))) {
@@ -72,11 +89,12 @@ func printSummary(to printer, s *openapi.Status, all memberList) {
 		to.printf("problems %d: run imdgo doctor\n", s.Problems)
 	}
 	to.printf("leader   %s, term %d\n", cmp.Or(all.name(s.Leader), "none"), s.Term)
-	to.printf("members  %d voters, %d non-voters, %d unreachable\n", s.Voters, s.NonVoters, s.Unreachable)
+	to.printf("members  %s, %s, %d unreachable\n", countOf(s.Voters, "voter"), countOf(s.NonVoters, "non-voter"),
+		s.Unreachable)
 	to.printf("memory   replicated maps use %s of %s; the cache uses %s of %s on %s\n",
-		formatMiB(s.EntryBytes), formatMiB(s.EntryBudgetBytes),
-		formatMiB(s.UsedBytes), formatMiB(s.BudgetBytes), all.name(s.NodeID))
-	to.printf("entries  %s in %d maps\n", withCommas(s.Entries), s.Maps)
+		formatSize(s.EntryBytes), formatSize(s.EntryBudgetBytes),
+		formatSize(s.UsedBytes), formatSize(s.BudgetBytes), all.name(s.NodeID))
+	to.printf("entries  %s in %s\n", withCommas(s.Entries), countOf(s.Maps, "map"))
 }
 
 func (c *cli) members([]string) error {
@@ -112,7 +130,7 @@ func printMembers(to printer, all []openapi.Member) {
 			if m.State != "" {
 				role += " (" + m.State + ")"
 			}
-			row(m.Name, role, safe, lag, lastContact, formatMiB(m.UsedBytes), m.Version,
+			row(m.Name, role, safe, lag, lastContact, formatSize(m.UsedBytes), m.Version,
 				cmp.Or(m.Error, m.StopBlocker))
 		}
 	})
@@ -152,7 +170,7 @@ func printMaps(to printer, all []openapi.Map) {
 				if reads := m.Hits + m.Misses; reads > 0 {
 					ratio = fmt.Sprintf("%.1f %%", 100*float64(m.Hits)/float64(reads))
 				}
-				row(name, m.KeyType, withCommas(m.Entries), formatMiB(m.Bytes), expiryOf(m), limitOf(m), m.Policy,
+				row(name, m.KeyType, withCommas(m.Entries), formatSize(m.Bytes), expiryOf(m), limitOf(m), m.Policy,
 					ratio, withCommas(m.Evictions), withCommas(m.Expirations))
 			}
 		})
@@ -178,7 +196,7 @@ func limitOf(m openapi.Map) string {
 		limits = append(limits, withCommas(m.MaxEntries)+" entries")
 	}
 	if m.MaxBytes > 0 {
-		limits = append(limits, formatMiB(m.MaxBytes))
+		limits = append(limits, formatSize(m.MaxBytes))
 	}
 	return cmp.Or(strings.Join(limits, ", "), "none")
 }
@@ -197,7 +215,7 @@ func (c *cli) partitions([]string) error {
 	return c.show(found, func(to printer) {
 		printTable(to, "PARTITION|ENTRIES|SIZE|LEADER|REPLICAS|MEMBERS", func(row func(...any)) {
 			for _, p := range found.Partitions {
-				row(p.ID, withCommas(p.Entries), formatMiB(p.Bytes), all.name(p.Leader),
+				row(p.ID, withCommas(p.Entries), formatSize(p.Bytes), all.name(p.Leader),
 					fmt.Sprint(len(p.Replicas), " of ", p.DesiredReplicas),
 					transport.ReplaceNodeIDs(strings.Join(p.Replicas, " "), all.name))
 			}
