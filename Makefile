@@ -229,12 +229,13 @@ apidiff: $(if $(LAST_RELEASE),$(APIDIFF)) ## Check that the public API is compat
 ci: ## Run everything that must pass before a merge
 	.ci/run
 
+# "make ci-release SKIP=fuzz" omits a check.
 RELEASE_CHECKS := test/bench lint/bench test/compat/newest test/system/upgrade/patched cross fuzz test-386 test-go1.25 \
 	race-long
 
 .PHONY: ci-release
 ci-release: ## Run the slow checks that ci omits: every night, and before a release
-	@for target in $(RELEASE_CHECKS); do \
+	@for target in $(filter-out $(SKIP),$(RELEASE_CHECKS)); do \
 		SECONDS=0; \
 		if $(MAKE) --no-print-directory $$target; then mark=✓; else mark=✗ failed+=" $$target"; fi; \
 		echo "$$mark make $$target ($$SECONDS s)"; \

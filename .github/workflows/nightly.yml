@@ -20,7 +20,7 @@ jobs:
           - name: long tests
             command: IMDGO_NGINX=required make test-long
           - name: release checks # root may create the namespaces of the benchmarks
-            command: sudo env "PATH=$PATH" make ci-release
+            command: sudo env "PATH=$PATH" make ci-release SKIP=fuzz # which has a job of its own
           - name: chaos # root may create the namespaces and disks of the real clusters
             command: sudo env "PATH=$PATH" make chaos CHAOS_TIME=30m CHAOS_SEED="${GITHUB_RUN_NUMBER}00000"
           - name: soak
