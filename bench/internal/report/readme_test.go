@@ -2,12 +2,14 @@ package report
 
 import (
 	"fmt"
+	"math"
 	"os"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 )
 
 // These tests check the numbers that the documents quote in prose against the committed results. They are in this
@@ -26,31 +28,36 @@ func TestReadmeQuotesTheResults(t *testing.T) {
 	for _, w := range databaseWorkloads {
 		saved = append(saved, 100-100*r.ratio(w.name, pubSubName, QueriesPerRead))
 	}
-	want("imdgo makes %s %% fewer queries", span("%.0f", saved...))
-	healing := func(cache string) string {
-		if r.median(HealingCase, cache, StillStale) > 0 {
-			t.Errorf("%s was stale until the end of the measurement", cache)
-		}
-		return fmt.Sprintf("%s stale reads, for %s", formatInt(r.median(HealingCase, cache, StaleReads)),
-			formatAbout(r.median(HealingCase, cache, LongestStale)))
-	}
-	want("before it invalidates | **%s** | %s:", healing(imdgoName), healing(pubSubName))
-	for fault, label := range map[string]string{"/coordinator": "down for 5 s", "/join": "An instance joins"} {
-		want("%s | **%s extra queries** | %s", label, formatInt(r.median(FaultCase+fault, imdgoName, ExtraQueries)),
-			formatInt(r.median(FaultCase+fault, pubSubName, ExtraQueries)))
+	want("makes %s %% fewer queries", span("%.0f", saved...))
+	if stale := time.Duration(r.median(HealingCase, imdgoName, LongestStale)); stale > time.Minute {
+		t.Errorf("imdgo served an old value for %v, but the README says that it repairs one within a minute", stale)
 	}
 
-	want("%.1f ms, against %.1f with otter alone", r.ms(hotRows, imdgoName, UpdateTime),
-		r.ms(hotRows, "otter", UpdateTime))
-	want("forwarded takes %.2f ms, against Redis's %.2f", r.ms("set/follower/1", imdgoName, P50),
-		r.ms("set/follower/1", "redis", P50))
-	want("one takes %s times as long", span("%.1f", r.roundRatio("zipf/full/1"), r.roundRatio("uniform/full/1")))
-	want("a miss takes %.0f µs even on one instance, against otter's %.0f",
-		r.median("single/miss/1", imdgoName, Time)/1e3, r.median("single/miss/1", referenceCache, Time)/1e3)
-	want("A request needs %s times otter's", span("%.1f", r.ratio(hotRows, "otter", CPUPerOp),
-		r.ratio(slowQueries, "otter", CPUPerOp)))
-	want("about %.0f %% of a core", r.median("idle", "imdgo-secret", CorePercent)/3)
-	want("can cause %.0f times otter's", r.ratio("incident/datadir", "otter", TotalQueries))
+	row := func(label string, cell func(cache string) string, otter string) {
+		t.Helper()
+		want("%s | %s | %s |", label, cell(imdgoName), cell(otter))
+	}
+	micros := func(name, cache string) float64 { return r.median(name, cache, Time) / 1e3 }
+	row("in a small cache", func(cache string) string {
+		return fmt.Sprintf("%.0f ns", r.median("zipf/small/1", cache, Time))
+	}, referenceCache)
+	row("full cache", func(cache string) string {
+		return span("%.1f", micros("zipf/full/1", cache), micros("uniform/full/1", cache)) + " µs"
+	}, referenceCache)
+	row("without its query", func(cache string) string {
+		return fmt.Sprintf("%.0f µs", micros("single/miss/1", cache))
+	}, referenceCache)
+	want("other instances | %.0f µs | %.0f µs |", r.median("set/follower/1", imdgoName, P50)/1e3,
+		micros("single/set/1", referenceCache))
+	row("invalidates it", func(cache string) string {
+		return fmt.Sprintf("%.1f ms", r.ms(hotRows, cache, UpdateTime))
+	}, "otter")
+	row("per HTTP request", func(cache string) string {
+		return span("%.1f", r.ms(hotRows, cache, CPUPerOp), r.ms(slowQueries, cache, CPUPerOp)) + " ms"
+	}, "otter")
+	if ratio := r.ratio(hotRows, "rueidis", UpdateTime); math.Round(ratio) != 2 {
+		t.Errorf("rueidis updates %.1f times as fast, but the README says twice", ratio)
+	}
 }
 
 func TestLossesQuoteTheResults(t *testing.T) {
@@ -69,6 +76,12 @@ func TestLossesQuoteTheResults(t *testing.T) {
 	want("costs %.0f times otter's, and a miss %.0f times", r.roundRatio("single/set/1"), r.roundRatio("single/miss/1"))
 	want("takes %.1f times as long as otter's, and [%.1f times]", r.roundRatio("zipf/full/1"),
 		r.roundRatio("uniform/full/1"))
+	want("the ratios are %.1f and %.1f", r.roundRatio("zipf/full/2"), r.roundRatio("uniform/full/2"))
+	set := r.median("set/follower/1", imdgoName, P50) / r.median("single/set/1", referenceCache, Time)
+	want("about %.0f times as long as otter's", 10*math.Round(set/10))
+	want("A request needs %s times otter's", span("%.1f", r.ratio(hotRows, "otter", CPUPerOp),
+		r.ratio(slowQueries, "otter", CPUPerOp)))
+	want("about %.0f %% of a core", r.median("idle", "imdgo-secret", CorePercent)/3)
 	want("is %.1f ms, against otter's %.1f", r.ms(hotRows, imdgoName, P99), r.ms(hotRows, "otter", P99))
 	extra := func(cache string) float64 {
 		return r.median("incident/loop", cache, TotalQueries) - r.median(Undisturbed, cache, TotalQueries)

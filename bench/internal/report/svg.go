@@ -23,7 +23,7 @@ const (
 )
 
 const (
-	chartTitle    = "Three instances of a service read a database through a cache"
+	chartTitle    = "HTTP requests to three instances that cache a database"
 	chartSubtitle = "Shorter is better. otter is a local cache; rueidis adds a local cache to Redis. Compare bars " +
 		"within a group."
 )

@@ -2,32 +2,67 @@ package readme
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"testing"
-	"time"
 
 	"github.com/inelpandzic/imdgo"
 )
 
-var db = map[string]int{"tea": 3}
-
-func queryPrice(_ context.Context, item string) (int, error) { return db[item], nil }
-
-func updatePrice(_ context.Context, item string, price int) error {
-	db[item] = price
-	return nil
+// As on a laptop, the variables are not set.
+func Example() {
+	fmt.Println(run(context.Background()))
+	// Output:
+	// 3 true
+	// <nil>
 }
 
-// check runs after the README's code, with its variables.
-func check(t *testing.T, prices *imdgo.Map[string, int], price int, err error) {
-	if price != 3 || err != nil {
-		t.Fatalf("got %d, %v; want 3", price, err)
+func TestShortSecretIsAnError(t *testing.T) {
+	t.Setenv("CACHE_MEMBERS", "127.0.0.1:6701,127.0.0.1:6702,127.0.0.1:6703")
+	t.Setenv("CACHE_SECRET", "short")
+	if err := run(t.Context()); !errors.Is(err, imdgo.ErrInvalid) {
+		t.Errorf("got %v, want ErrInvalid", err)
 	}
-	price, err = prices.GetOrLoad(t.Context(), "tea", queryPrice)
-	if price != 4 || err != nil {
-		t.Errorf("GetOrLoad() after the invalidation = %d, %v; want 4", price, err)
+}
+
+// A Shop has a database with one price. A write commits even if it returns err.
+type Shop struct {
+	prices *imdgo.Map[string, int]
+	price  int
+	err    error
+}
+
+func (s *Shop) queryPrice(context.Context, string) (int, error) { return s.price, s.err }
+
+func (s *Shop) updatePrice(ctx context.Context, _ string, price int) error {
+	s.price = price
+	return errors.Join(s.err, ctx.Err())
+}
+
+func TestShop(t *testing.T) {
+	cache, err := imdgo.New()
+	if err != nil {
+		t.Fatal(err)
 	}
-	ttl, found := prices.TTL("offer")
-	if !found || ttl.Round(time.Minute) != time.Minute {
-		t.Errorf("TTL() = %v, %v; want about a minute", ttl, found)
+	defer cache.Close()
+	prices, err := imdgo.OpenMap[string, int](cache, "prices")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &Shop{prices: prices}
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	for price, dbErr := range []error{nil, nil, errors.New("the database is down")} {
+		s.err = dbErr
+		if err := s.SetPrice(canceled, "tea", price); !errors.Is(err, dbErr) {
+			t.Errorf("SetPrice() = %v, want %v", err, dbErr)
+		}
+		if _, err := s.Price(t.Context(), "tea"); !errors.Is(err, dbErr) {
+			t.Errorf("Price() returned the error %v, want %v", err, dbErr)
+		}
+		s.err = nil
+		if got, err := s.Price(t.Context(), "tea"); got != price || err != nil {
+			t.Errorf("Price() = %d, %v; want %d", got, err, price)
+		}
 	}
 }
