@@ -4,12 +4,12 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
-// Test for these errors with [errors.Is], because a returned error also names the operation that failed. If
-// the context was done, it matches the context's error too.
+// Test for these errors with [errors.Is], because a returned error also names the operation that failed. If the context
+// was done, the error matches the context's error too.
 //
-// A write that returns an error was not applied, and never will be, with three exceptions: the error matches
-// ErrUnknownOutcome, is a [*PartialError], or reports that the instance itself has failed. One error can match
-// several of these, so check ErrUnknownOutcome first:
+// A write that returns an error was not applied and never will be, with three exceptions: the error matches
+// ErrUnknownOutcome, is a [*PartialError], or reports that the instance itself has failed. One error can match several
+// of these errors, so check ErrUnknownOutcome first:
 //
 //	switch err := m.Set(ctx, key, value); {
 //	case errors.Is(err, imdgo.ErrUnknownOutcome):
@@ -30,9 +30,9 @@ var (
 	// ErrTimeout is returned when an operation timed out. If its context was canceled instead, the error matches
 	// [context.Canceled] and not ErrTimeout, though it may also match ErrNoLeader or ErrUnknownOutcome.
 	ErrTimeout = errs.ErrTimeout
-	// ErrUnknownOutcome is returned when a write was sent to a leader, but its result did not arrive
-	// in time, or before the quorum was lost. The write may have been applied, may be applied later,
-	// or may never be; it is applied at most once, unless it is the removal of a client.
+	// ErrUnknownOutcome is returned when a write was sent to a leader, but its result did not arrive in time, or before
+	// the quorum was lost. The write may have been applied, may be applied later, or may never be. The write is applied
+	// at most once. Only a deletion sent in client mode may be applied twice.
 	ErrUnknownOutcome = errs.ErrUnknownOutcome
 	// ErrTooLarge is returned when a key, a value or an operation exceeds its maximum size.
 	ErrTooLarge = errs.ErrTooLarge
@@ -41,21 +41,21 @@ var (
 	// ErrMapMismatch is returned when a map exists with another kind or key type, or when a stored
 	// value has another [SchemaVersion] or does not fit into the map's value type.
 	ErrMapMismatch = errs.ErrMapMismatch
-	// ErrRemoved is returned when the cluster removed this instance during a write: it was unreachable for too
-	// long, an operator removed it, or another process uses its address. The instance rejoins. The error also
+	// ErrRemoved is returned when the cluster removed this instance during a write: the instance was unreachable for
+	// too long, an operator removed it, or another process uses its address. The instance rejoins. The error also
 	// matches ErrUnknownOutcome.
 	ErrRemoved = errs.ErrRemoved
 	// ErrStale is returned when a read with [MaxStaleness] could not confirm in time, with a quorum, that this
 	// instance's state is recent enough.
 	ErrStale = errs.ErrStale
-	// ErrAborted is returned when this instance could not complete a [Map.Snapshot]. A new one may succeed.
+	// ErrAborted is returned when this instance could not complete a [Map.Snapshot]. A new snapshot may succeed.
 	ErrAborted = errs.ErrAborted
-	// ErrRejected is returned when the cluster does not permit a request, such as [Cluster.Remove] of a live
-	// member, or that of a client with a wrong secret. Nothing was changed.
+	// ErrRejected is returned when the cluster does not permit a request, such as removing a live member with
+	// [Cluster.Remove]. A client with a wrong secret also gets this error. Nothing was changed.
 	ErrRejected = errs.ErrRejected
 	// ErrDiverged is returned by [Cluster.Verify] when two replicas hold different entries.
 	ErrDiverged = errs.ErrDiverged
-	// ErrInvalid is returned when an argument or an option is invalid. The error quotes it.
+	// ErrInvalid is returned when an argument or an option is invalid. The error quotes that argument or option.
 	ErrInvalid = errs.ErrInvalid
 )
 
