@@ -32,7 +32,7 @@ var (
 	ErrTimeout = errs.ErrTimeout
 	// ErrUnknownOutcome is returned when a write was sent to a leader, but its result did not arrive in time, or before
 	// the quorum was lost. The write may have been applied, may be applied later, or may never be. The write is applied
-	// at most once. Only a deletion sent in client mode may be applied twice.
+	// at most once. Only a deletion sent in client mode may be applied more than once.
 	ErrUnknownOutcome = errs.ErrUnknownOutcome
 	// ErrTooLarge is returned when a key, a value or an operation exceeds its maximum size.
 	ErrTooLarge = errs.ErrTooLarge

@@ -91,8 +91,12 @@ func (r *reader) sharedValue(found store.Found) any {
 // share measures found.Decoded, and adds it to the read table. variable points to its value field. A value whose
 // size cannot be measured is not added, because it could exceed the budget.
 func (r *reader) share(table *fsm.Table, found store.Found, variable any) {
-	bytes, ok := r.m.Schema.Plan.HeapSize(variable, found.Value.Bytes(), table.MaxDecoded(), store.AllocSize)
+	limit := table.MaxDecoded()
+	bytes, ok := r.m.Schema.Plan.HeapSize(variable, found.Value.Bytes(), limit, store.AllocSize)
 	if !ok {
+		if bytes <= limit && !r.m.Shared.hasUnmeasurable.Load() {
+			r.m.Shared.hasUnmeasurable.Store(true)
+		}
 		return
 	}
 	// The record and the variable are a single allocation.

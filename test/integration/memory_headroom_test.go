@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -25,15 +26,24 @@ const headroomBudget = 8 << 20
 type slowValue struct {
 	encodedSize int
 	decoded     []byte
+	compiled    func() // keeps the value from being measured
 }
 
-var largeSlowValue = slowValue{encodedSize: 5000}
+var (
+	largeSlowValue    = slowValue{encodedSize: 5000}
+	unmeasurableValue = slowValue{encodedSize: 6000}
+)
 
 func (v slowValue) MarshalBinary() ([]byte, error) { return make([]byte, v.encodedSize), nil }
 
 func (v *slowValue) UnmarshalBinary(data []byte) error {
 	time.Sleep(100 * time.Millisecond)
-	*v = slowValue{len(data), make([]byte, headroomBudget/8)}
+	v.encodedSize = len(data)
+	if len(data) == unmeasurableValue.encodedSize {
+		v.compiled = func() {}
+	} else {
+		v.decoded = make([]byte, headroomBudget/8)
+	}
 	return nil
 }
 
@@ -43,7 +53,7 @@ func storeSlowValue(t *testing.T, c *imdgo.Cache, v slowValue, opts ...imdgo.Map
 	ok(t, m.Set(ctx, "k", v))
 	return func() {
 		if _, found := m.Get("k"); !found {
-			t.Fatal("the value is missing")
+			t.Error("the value is missing")
 		}
 	}
 }
@@ -152,6 +162,24 @@ func TestHeadroomTakesNoRoomFromSessions(t *testing.T) {
 	wantResults(t, result(fit[true]), result(fit[false]))
 }
 
+func TestPartitionsDoNotBorrowTheHeadroom(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newSingleNode(t, imdgo.WithMemoryBytes(headroomBudget))
+		read := storeSlowValue(t, c, largeSlowValue)
+		rows := openPartitioned[[]byte](t, c, "rows")
+		for i := range headroomBudget / 4000 {
+			ok(t, rows.Set(ctx, key(i), make([]byte, 4000)))
+		}
+		start := time.Now()
+		read()
+		read()
+		wantResults(t, result(time.Since(start)), "200ms")
+		atMost(t, "a hit", keepReading(read), 0)
+	})
+}
+
 func TestHeadroomStaysWithinTheBudget(t *testing.T) {
 	testtier.Long(t)
 	skipUnderRace(t)
@@ -176,8 +204,17 @@ func TestNoHeadroomWhereItWouldNotHelp(t *testing.T) {
 		"CopyOnRead": func(t *testing.T, c *imdgo.Cache) func() {
 			return storeSlowValue(t, c, largeSlowValue, imdgo.CopyOnRead())
 		},
-		"value that changes after each read": func(t *testing.T, c *imdgo.Cache) func() {
-			return func() { storeSlowValue(t, c, largeSlowValue)() }
+		"unmeasurable value": func(t *testing.T, c *imdgo.Cache) func() {
+			return storeSlowValue(t, c, unmeasurableValue)
+		},
+		"concurrent first reads of each version": func(t *testing.T, c *imdgo.Cache) func() {
+			return func() {
+				read := storeSlowValue(t, c, largeSlowValue)
+				var other sync.WaitGroup
+				other.Go(read)
+				read()
+				other.Wait()
+			}
 		},
 		"partitioned map": func(t *testing.T, c *imdgo.Cache) func() {
 			m := openPartitioned[slowValue](t, c, "hot", imdgo.NoEviction)
