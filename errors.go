@@ -30,8 +30,8 @@ var (
 	// ErrTimeout is returned when an operation timed out. If its context was canceled instead, the error matches
 	// [context.Canceled] and not ErrTimeout, though it may also match ErrNoLeader or ErrUnknownOutcome.
 	ErrTimeout = errs.ErrTimeout
-	// ErrUnknownOutcome is returned when a write was sent to a leader, but its result did not arrive in time, or before
-	// the quorum was lost. The write may have been applied, may be applied later, or may never be. The write is applied
+	// ErrUnknownOutcome is returned when a write was sent to a leader, but time ran out or the quorum was lost before
+	// its result arrived. The write may have been applied, may be applied later, or may never be. The write is applied
 	// at most once. Only a deletion sent in client mode may be applied more than once.
 	ErrUnknownOutcome = errs.ErrUnknownOutcome
 	// ErrTooLarge is returned when a key, a value or an operation exceeds its maximum size.

@@ -47,12 +47,12 @@ func TestReadmeQuotesTheResults(t *testing.T) {
 	row("without its query", func(cache string) string {
 		return fmt.Sprintf("%.0f µs", micros("single/miss/1", cache))
 	}, referenceCache)
-	want("other instances | %.0f µs | %.0f µs |", r.median("set/follower/1", imdgoName, P50)/1e3,
+	want("loopback | %.0f µs | %.0f µs |", r.median("set/follower/1", imdgoName, P50)/1e3,
 		micros("single/set/1", referenceCache))
 	row("invalidates it", func(cache string) string {
 		return fmt.Sprintf("%.1f ms", r.ms(hotRows, cache, UpdateTime))
 	}, "otter")
-	row("per HTTP request", func(cache string) string {
+	row("request in the chart", func(cache string) string {
 		return span("%.1f", r.ms(hotRows, cache, CPUPerOp), r.ms(slowQueries, cache, CPUPerOp)) + " ms"
 	}, "otter")
 	if ratio := r.ratio(hotRows, "rueidis", UpdateTime); math.Round(ratio) != 2 {
