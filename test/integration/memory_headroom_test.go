@@ -266,7 +266,8 @@ func BenchmarkLargeHits(b *testing.B) {
 		}
 		list := make([]product, 1000)
 		for i := range list {
-			list[i] = product{i, fmt.Sprint("green tea number ", i), "loose leaves in a tin", 4, []string{"tea", "green"}}
+			name := fmt.Sprint("green tea number ", i)
+			list[i] = product{i, name, "loose leaves in a tin", 4, []string{"tea", "green"}}
 		}
 		benchmarkLargeHits(b, 102<<20, 100, list)
 	})
