@@ -124,7 +124,10 @@ func TestAllMembersLeaveConcurrently(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := imdgotest.NewCluster(t, 5, imdgotest.WithDataDirs(t.TempDir()))
+		c := durableCluster(t, t.TempDir())
+		c.Start("n4")
+		c.Start("n5")
+		c.WaitReady()
 		ok(t, openPartitioned[int](t, c.Leader().Cache, "m").Set(ctx, "k", 1))
 		slowLinks(c, time.Millisecond)
 		wantFasterThan(t, 2*time.Second, func() { leaveTogether(c, "n1", "n2", "n3", "n4", "n5") })
