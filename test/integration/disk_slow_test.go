@@ -117,3 +117,32 @@ func TestLeaderWithBlockedStateMachineStepsDown(t *testing.T) {
 		t.Errorf("%d stalls were logged, want 1", got)
 	}
 }
+
+// The coordinator repeats its request faster than the leader writes to its disk. If each request became a log entry,
+// the learner could lack the last one in every epoch.
+func TestLeaderWithSlowDiskAddsLearnerOncePerEpoch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log lockedBuffer
+		logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+		c := imdgotest.NewCluster(t, 1, imdgotest.WithDataDirs(t.TempDir()),
+			imdgotest.WithCacheOptions(imdgo.WithLogger(logger)))
+		ok(t, openPartitioned[int](t, c.Leader().Cache, "m").Set(ctx, "k", 1))
+		failpoint.SetHook(func(point string, node any) bool {
+			if point == "entries stored" && node == c.Clock().Node("n1") {
+				time.Sleep(20 * time.Millisecond)
+			}
+			return false
+		})
+		defer failpoint.SetHook(func(string, any) bool { return false })
+		c.Start("n2")
+		c.WaitReady()
+		for i := range 8 {
+			partition := fmt.Sprintf("logger=imdgo.raft partition=%d ", i)
+			added := log.count(partition + "command=AddNonvoter")
+			epochs := log.count(`msg="election won" ` + partition)
+			if added == 0 || added >= epochs { // the last epoch needs no learner
+				t.Errorf("partition %d added its learner %d times in %d epochs", i, added, epochs)
+			}
+		}
+	})
+}
