@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/inelpandzic/imdgo/bench/internal/process"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/bench/internal/suite"
 	"github.com/inelpandzic/imdgo/internal/testutil/markdown"
@@ -61,6 +62,7 @@ func measure(ctx context.Context, s settings, stdout, stderr io.Writer) error {
 		return fmt.Errorf("locating the executable: %w", err)
 	}
 	r := newReport(s)
+	startTimes := process.CurrentMachineTimes()
 	for i, step := range s.allSteps() {
 		if s.steps != nil {
 			fmt.Fprintf(stderr, "step %d of %d: %s\n", i+1, len(s.steps), step.command())
@@ -75,6 +77,7 @@ func measure(ctx context.Context, s settings, stdout, stderr io.Writer) error {
 		s = settings{}
 	}
 	r.Elapsed = time.Since(r.Start)
+	r.Machine.StealPercent = 100 * process.CurrentMachineTimes().StealSince(startTimes)
 	if writeErr := write(s, r, stdout); writeErr != nil {
 		return writeErr
 	}

@@ -6,7 +6,10 @@ import (
 )
 
 // MachineTimes holds the time that all CPUs of the machine have spent since it started, in clock ticks.
-type MachineTimes struct{ busy, idle int64 }
+type MachineTimes struct {
+	total, idle int64
+	steal       int64 // while the hypervisor ran something else
+}
 
 // CurrentMachineTimes returns the machine's times, or zero without /proc.
 func CurrentMachineTimes() MachineTimes {
@@ -24,12 +27,20 @@ func parseMachineTimes(stat string) MachineTimes {
 	if err != nil {
 		return MachineTimes{}
 	}
-	return MachineTimes{busy: user + nice + system + irq + softirq + steal, idle: idle + iowait}
+	total := user + nice + system + idle + iowait + irq + softirq + steal
+	return MachineTimes{total: total, idle: idle + iowait, steal: steal}
 }
 
 // BusySince returns the share of the time since earlier in which the CPUs were busy, or 0 if that is unknown.
 func (t MachineTimes) BusySince(earlier MachineTimes) float64 {
-	busy := t.busy - earlier.busy
+	total := t.total - earlier.total
 	idle := t.idle - earlier.idle
-	return float64(busy) / float64(max(busy+idle, 1))
+	return float64(total-idle) / float64(max(total, 1))
+}
+
+// StealSince returns the share of the time since earlier that was steal time, or 0 if that is unknown.
+func (t MachineTimes) StealSince(earlier MachineTimes) float64 {
+	total := t.total - earlier.total
+	steal := t.steal - earlier.steal
+	return float64(steal) / float64(max(total, 1))
 }

@@ -12,11 +12,14 @@ func TestCurrentUsage(t *testing.T) {
 	}
 }
 
-func TestBusyShare(t *testing.T) {
+func TestSharesOfMachineTime(t *testing.T) {
 	earlier := parseMachineTimes("cpu  100 0 50 1000 10 0 5 0 0 0\ncpu0 1 2 3 4 5 6 7 8 0 0\n")
 	later := parseMachineTimes("cpu  130 0 65 1140 20 0 8 2 0 0\n")
 	if got := later.BusySince(earlier); got != 0.25 {
 		t.Errorf("BusySince() = %v, want 0.25", got)
+	}
+	if got := later.StealSince(earlier); got != 0.01 {
+		t.Errorf("StealSince() = %v, want 0.01", got)
 	}
 	if got := parseMachineTimes("").BusySince(MachineTimes{}); got != 0 {
 		t.Errorf("BusySince() without times = %v, want 0", got)

@@ -56,6 +56,9 @@ func (m Machine) Describe() string {
 	if m.Load != "" {
 		text += "; initial load average " + m.Load
 	}
+	if m.StealPercent > 0 {
+		text += fmt.Sprintf("; steal time %.1f %%", m.StealPercent)
+	}
 	return text
 }
 

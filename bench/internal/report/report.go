@@ -28,6 +28,9 @@ type Machine struct {
 	System string `json:"system"`                // operating system, architecture and kernel version
 	Go     string `json:"go"`                    // Go version
 	Load   string `json:"load_average_at_begin"` // load averages when the run started
+
+	// StealPercent is the share of the run's CPU time that the hypervisor withheld, or 0 if that is unknown.
+	StealPercent float64 `json:"steal_percent,omitempty"`
 }
 
 // A Metric names a measured quantity.
