@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -122,6 +123,22 @@ func TestPodHasNoSeedOnlyIfDNSReturnsNoRunningPod(t *testing.T) {
 		if got := r.hadNoSeed("e", time.Since(r.start)); got != want {
 			t.Errorf("with %v in DNS, hadNoSeed(e) = %v, want %v", listed, got, want)
 		}
+	}
+}
+
+func TestClientHasNoSeedOnlyIfItsResponseOmitsAllRunningPods(t *testing.T) {
+	for returned, want := range map[netip.Addr]bool{ip(1): false, ip(9): true} {
+		synctest.Test(t, func(t *testing.T) {
+			r := autoscaledRecord()
+			name := resolver{namespace: r.namespace}.qualify(r.name)
+			r.e.recordClientAnswer(name, []netip.Addr{returned, ip(10)})
+			if got := r.hadNoSeed("e", 0); got != want {
+				t.Errorf("after a response with %v, hadNoSeed(e) = %v, want %v", returned, got, want)
+			}
+			if r.hadNoSeed("d", 0) || r.hadNoSeed("e", time.Millisecond) {
+				t.Errorf("a response with %v also counts for other calls", returned)
+			}
+		})
 	}
 }
 

@@ -188,3 +188,21 @@ func (w *world) recordAnswer(p *process, addrs []netip.Addr) {
 		p.lookups[addr] = append(p.lookups[addr], time.Since(w.start))
 	}
 }
+
+// recordClientAnswer records that a client on n's host has no seed now, if DNS has returned no running pod to it. A
+// truncated response can omit all of them.
+func (n *node) recordClientAnswer(host string, addrs []netip.Addr) {
+	names := resolver{namespace: n.namespace}
+	if host != names.qualify(n.service.name) {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, p := range n.running {
+		if slices.Contains(addrs, p.addr) {
+			return
+		}
+	}
+	now := time.Since(n.start)
+	n.brokenLinks = append(n.brokenLinks, brokenLink{link{from: n, fault: noSeed}, span{now, now}})
+}

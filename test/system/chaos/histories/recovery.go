@@ -9,8 +9,12 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// replicaWait is how long a partition waits for unreachable replicas without data directories.
-const replicaWait = 3 * time.Second
+const (
+	// replicaWait is how long a partition waits for unreachable replicas without data directories.
+	replicaWait = 3 * time.Second
+	// rejoinWait is how long a partition of a recovered cluster waits for a survivor to join with its replica.
+	rejoinWait = 30 * time.Second
+)
 
 // recordRecovery records when all services had recovered from the last event, if they have. From then on, that event
 // explains no failed call.
@@ -53,7 +57,28 @@ func (s *service) recoveredAt(since time.Duration) time.Duration {
 	if !s.durable {
 		awaitedUntil = min(awaitedUntil, since+replicaWait)
 	}
-	return max(at, awaitedUntil)
+	return max(at, awaitedUntil, s.survivorAwaitedUntil())
+}
+
+// survivorAwaitedUntil returns until when a partition may wait for a member that survived a recovery, but exited before
+// it accepted a write in the new cluster. It returns 0 if there is no such member. The caller holds mu.
+func (s *service) survivorAwaitedUntil() time.Duration {
+	if len(s.writes) == 0 {
+		return 0
+	}
+	f := s.formations[s.writes[len(s.writes)-1].cluster]
+	if f == nil || f.previous == "" {
+		return 0
+	}
+	writes := slices.DeleteFunc(slices.Clone(s.writes), func(w write) bool { return w.cluster != f.cluster })
+	for _, e := range s.exits {
+		wasSurvivor := e.at >= f.at && s.clusters[f.ids[e.node]] == f.previous
+		hadJoined := slices.ContainsFunc(writes, func(w write) bool { return w.node == e.node && w.to <= e.at })
+		if wasSurvivor && !hadJoined {
+			return writes[0].to + rejoinWait
+		}
+	}
+	return 0
 }
 
 // replicasAwaitedUntil returns until when two members were down and not removed, or 0. They may hold both replicas of

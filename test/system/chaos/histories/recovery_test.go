@@ -55,6 +55,35 @@ func TestFaultsThatOutlastTheirEvent(t *testing.T) {
 	}
 }
 
+// The cluster 2 is recovered at 10 s, and accepts writes from 12 s.
+func TestPartitionsAwaitOnlyASurvivorThatHasNotJoined(t *testing.T) {
+	const promptly = 16*sec + time.Millisecond
+	for name, c := range map[string]struct {
+		wasMember, hasJoined bool
+		exit, want           time.Duration
+	}{
+		"before the recovery": {true, false, 9 * sec, promptly},
+		"before it joins":     {true, false, 15 * sec, 12*sec + time.Millisecond + rejoinWait},
+		"after it has joined": {true, true, 15 * sec, promptly},
+		"as a new process":    {false, false, 15 * sec, promptly},
+	} {
+		r := autoscaledRecord()
+		if c.wasMember {
+			r.write("1", span{sec, 5 * sec}, r.e)
+		}
+		r.form("2", "1", 10*sec, r.a).ids = map[*node]string{r.e: "e1"}
+		r.write("2", span{12 * sec, 20 * sec}, r.a, r.b, r.c, r.d)
+		if c.hasJoined {
+			r.write("2", span{12 * sec, 14 * sec}, r.e)
+		}
+		r.lose(c.exit, r.e)
+		delete(r.running, r.e)
+		if got := r.recoveredAt(15 * sec); got != c.want {
+			t.Errorf("e exits %s: recovered at %v, want %v", name, got, c.want)
+		}
+	}
+}
+
 // Two members go down at 10 s, and the next event follows before a partition has stopped waiting for them.
 func TestRecoveryDoesNotCountBeforeItHappens(t *testing.T) {
 	const event, at = 10 * sec, 10*sec + replicaWait

@@ -244,7 +244,7 @@ func (n *node) run(seeds []*node, addr netip.Addr) {
 
 // unobserved returns the options that keep a client's lookups and log from counting as those of the node.
 func (n *node) unobserved() []imdgo.Option {
-	names := resolver{dnsServer: n.dns, namespace: n.namespace, observe: func(string, []netip.Addr) {}}
+	names := resolver{dnsServer: n.dns, namespace: n.namespace, observe: n.recordClientAnswer}
 	return []imdgo.Option{imdgo.WithResolver(names), imdgo.WithLogger(slog.New(n.log).With("client", n.name))}
 }
 
