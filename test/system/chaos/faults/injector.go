@@ -49,6 +49,7 @@ type Injector struct {
 	activeEffect       workload.Effect // the worst effect of the active faults
 	lastDisruption     time.Time       // when the last disruption was repaired
 	extraDead          bool            // extraNode was killed permanently, and may still be a member
+	majorityRemoved    bool            // see awaitRemovedSeeds
 	noActiveFault      bool            // no other fault is active
 	hadGrayFailure     bool            // a gray failure has occurred in this run
 	bursts             int             // the number of bursts of misses in this run
@@ -136,6 +137,7 @@ func (in *Injector) Run(ctx context.Context) map[string]int {
 		in.removeExtraNode()
 		in.run.Faults.Repair()
 		in.run.Faults.Record(in.activeEffect, since)
+		in.awaitRemovedSeeds()
 		in.sleep(ctx, in.meanDuration/2)
 	}
 	for _, a := range in.cluster.Names() {
@@ -245,6 +247,9 @@ func (in *Injector) shutDown(node string, end func(node string) error, duringFau
 	err := end(node)
 	if err == nil {
 		in.run.Faults.Closed(node, start)
+		if duringFault && slices.ContainsFunc(in.cluster.Names(), in.listsMinorityOfSeeds) {
+			in.majorityRemoved = true
+		}
 		return false
 	}
 	if mayTimeOut(err, time.Since(start), duringFault) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/test/system/chaos/call"
 	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
 )
 
@@ -64,6 +65,50 @@ func TestExtraNodeLeavesOnceTheClusterHasHealed(t *testing.T) {
 			if cluster.leaves != c.wantLeaves || in.Failure() == "" {
 				t.Errorf("%s: got violation %q after %d calls, want one after %d", name, in.Failure(), cluster.leaves,
 					c.wantLeaves)
+			}
+		})
+	}
+}
+
+// shrunkCluster has the seeds a, b and c, but only the given members until the others rejoin.
+type shrunkCluster struct {
+	Cluster
+	members []string
+	rejoin  time.Time
+}
+
+func (*shrunkCluster) Names() []string            { return []string{"a", "b", "c"} }
+func (*shrunkCluster) Address(node string) string { return node }
+
+func (c *shrunkCluster) Do(string, *call.Call) (call.Result, bool) {
+	if time.Now().Before(c.rejoin) {
+		return call.Result{Outcome: call.Done, Members: c.members}, true
+	}
+	return call.Result{Outcome: call.Done, Members: c.Names()}, true
+}
+
+func TestFaultsPauseOnlyWhileMostSeedsAreRemoved(t *testing.T) {
+	for name, c := range map[string]struct {
+		members          []string
+		rejoin, wantWait time.Duration
+		wantViolation    bool
+	}{
+		"two seeds remain":       {[]string{"a", "b"}, time.Second, 0, false},
+		"one seed remains":       {[]string{"a", extraNode}, time.Second, time.Second, false},
+		"the others do not join": {[]string{"a"}, time.Hour, maxHealingTime, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			start := time.Now()
+			cluster := &shrunkCluster{members: c.members, rejoin: start.Add(c.rejoin)}
+			run := &workload.Run{Faults: workload.NewFaultLog(start)}
+			in := &Injector{cluster: &loggedCluster{Cluster: cluster}, run: run}
+			in.shutDown("c", func(string) error { return nil }, true)
+			in.awaitRemovedSeeds()
+			waited := time.Since(start)
+			hasViolation := in.Failure() != ""
+			if waited != c.wantWait || hasViolation != c.wantViolation {
+				t.Errorf("%s: waited %v with violation %q, want %v and %t", name, waited, in.Failure(), c.wantWait,
+					c.wantViolation)
 			}
 		})
 	}

@@ -48,6 +48,42 @@ func (in *Injector) AwaitRemoval() {
 	in.fail("a dead member was not removed within %v", limit)
 }
 
+// listsMinorityOfSeeds reports whether a node is running in a cluster to which most seeds do not belong.
+func (in *Injector) listsMinorityOfSeeds(node string) bool {
+	if in.down[node] {
+		return false
+	}
+	a, running := in.cluster.Do(node, &call.Call{Kind: call.Members, Timeout: time.Second})
+	if !running || len(a.Members) == 0 {
+		return false
+	}
+	seeds := in.cluster.Names()
+	listed := 0
+	for _, seed := range seeds {
+		if slices.Contains(a.Members, in.cluster.Address(seed)) {
+			listed++
+		}
+	}
+	return 2*listed < len(seeds)
+}
+
+// awaitRemovedSeeds waits until all seeds are ready, if a departure has left only a minority of them in the cluster.
+// That happens when it also removes an unreachable voter. Behind the next network partition, the removed seeds would
+// bootstrap a second cluster, which only histories can judge.
+func (in *Injector) awaitRemovedSeeds() {
+	if !in.majorityRemoved {
+		return
+	}
+	in.majorityRemoved = false
+	isOut := func(node string) bool { return in.listsMinorityOfSeeds(node) || !in.isReady(node) }
+	for start := time.Now(); time.Since(start) < maxHealingTime; time.Sleep(50 * time.Millisecond) {
+		if !slices.ContainsFunc(in.cluster.Names(), isOut) {
+			return
+		}
+	}
+	in.fail("the removed seeds did not rejoin within %v", maxHealingTime)
+}
+
 // recoverNeedlessly calls Recover although a majority is reachable. The call must fail.
 func (in *Injector) recoverNeedlessly() (func(), bool) {
 	n, ok := in.anyReady()
