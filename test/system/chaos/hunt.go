@@ -97,14 +97,14 @@ func huntOne(ctx context.Context, program, correct string, o options) (h bugResu
 			break
 		}
 		v := t.Violations[0]
-		falseAlarm := false
-		runWorker(ctx, correct, singleRun(o, v.Seed), v.Seed, 1, func(r report) { falseAlarm = r.Violation != nil })
-		if !falseAlarm {
+		var control report
+		runWorker(ctx, correct, singleRun(o, v.Seed), v.Seed, 1, func(r report) { control = r })
+		if control.Violation == nil {
 			h.violation = v.Violation.Text
 			h.seed = v.Seed
 			break
 		}
-		fmt.Printf("seed %d also fails without the bug: %s\n", v.Seed, v.Violation.Text)
+		fmt.Printf("seed %d also fails without the bug: %s\n", v.Seed, control.Violation.Text)
 		o.seed = t.lastSeed + 1
 	}
 	return h
