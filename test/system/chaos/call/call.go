@@ -175,6 +175,9 @@ type Result struct {
 	Stopped    bool       // the harness had begun to stop the process, or had filled its disk
 	Paused     bool       // the node's process was paused during the call or just before
 	Halted     bool       // a failpoint may have blocked the call in the middle of a read
+
+	// OpenTime is how long a load or an invalidation took to open its map first.
+	OpenTime time.Duration
 }
 
 // Node is the status of a node.
@@ -389,7 +392,9 @@ func (c *Caller) do(ctx context.Context, req *Call, res *Result) (err error) {
 
 // loadOrInvalidate makes the calls that all kinds of maps have.
 func (c *Caller) loadOrInvalidate(ctx context.Context, req *Call, res *Result) error {
+	start := time.Now()
 	m, err := c.openLoading(req.Map)
+	res.OpenTime = time.Since(start)
 	if err != nil {
 		return err
 	}

@@ -267,6 +267,22 @@ func TestHaltedReadsDoNotExcuseInvalidate(t *testing.T) {
 	expect(t, "a slow call", &invalidations{}, isolatedRun(), h, "within 1s")
 }
 
+func TestOpeningAMapIsNotPartOfInvalidate(t *testing.T) {
+	for name, c := range map[string]struct {
+		open, invalidate time.Duration
+		wantViolation    string
+	}{
+		"both at their limits": {maxOpenTime, time.Second, ""},
+		"a slow Invalidate":    {maxOpenTime / 2, time.Second + 1, "within 1s"},
+		"a slow OpenMap":       {maxOpenTime + 1, time.Second, "within 1s"},
+	} {
+		var h history
+		h.add("b", 3, 4, call.Call{Kind: call.Invalidate, Keys: oneKey}, call.Result{OpenTime: c.open})
+		h[0].To = h[0].From + c.open + c.invalidate
+		expect(t, name, &invalidations{}, isolatedRun(), h, c.wantViolation)
+	}
+}
+
 func TestPartitionsGetASecondToRespond(t *testing.T) {
 	for from, wantViolation := range map[int64]string{2: "", 3: "during an outage"} {
 		var h history

@@ -16,6 +16,8 @@ const (
 	minTimeout = 200 * time.Millisecond
 	// maxInvalidateLatency is the maximum duration of an Invalidate call.
 	maxInvalidateLatency = time.Second
+	// maxOpenTime is how long opening a map may wait for its first read lease.
+	maxOpenTime = 100 * time.Millisecond
 	// localModeDelay is the time from the start of an outage until a node acts as a local cache, with a
 	// margin.
 	localModeDelay = 1100 * time.Millisecond
@@ -68,7 +70,8 @@ func checkNothingPending(calls []*Event) *Violation {
 // checkLatency checks that invalidations and loads succeed in time.
 func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violation {
 	for _, e := range calls {
-		switch took := e.To - e.From; {
+		took := e.To - e.From - min(e.Result.OpenTime, maxOpenTime)
+		switch {
 		case e.Call.Kind == call.Rewrite: // it needs a leader
 		case e.Result.Halted && isLoad(e):
 		case e.Result.Stopped && e.failedWith(imdgo.ErrClosed):
