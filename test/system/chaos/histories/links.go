@@ -131,7 +131,8 @@ func (w *world) wasBroken(t span, faults linkFault, match func(link) bool) bool 
 	})
 }
 
-// hadNoSeed reports whether none of the named node's seeds was running at the given time. The history must have ended.
+// hadNoSeed reports whether a client on the named node's host knew no running seed at the given time. The history must
+// have ended.
 func (s *service) hadNoSeed(name string, at time.Duration) bool {
 	return s.wasBroken(span{at, at}, noSeed, func(l link) bool { return l.from.service == s && l.from.name == name })
 }

@@ -47,6 +47,8 @@ func (l logObserver) Handle(ctx context.Context, r slog.Record) error {
 		n.observers.Go(func() {
 			n.recordFormation(attrs["cluster"], attrs["previous_cluster"], strings.Fields(attrs["members"]))
 		})
+	case "partition_memory_reserved":
+		n.hasPartitions.Store(true)
 	case "member_joined":
 		n.recordJoin(attrs["node"])
 	case "member_left", "member_removed":

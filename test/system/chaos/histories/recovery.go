@@ -63,7 +63,7 @@ func (s *service) recoveredAt(since time.Duration) time.Duration {
 // survivorAwaitedUntil returns until when a partition may wait for a member that survived a recovery, but exited before
 // it accepted a write in the new cluster. It returns 0 if there is no such member. The caller holds mu.
 func (s *service) survivorAwaitedUntil() time.Duration {
-	if len(s.writes) == 0 {
+	if !s.hasPartitions.Load() || len(s.writes) == 0 {
 		return 0
 	}
 	f := s.formations[s.writes[len(s.writes)-1].cluster]
@@ -73,8 +73,9 @@ func (s *service) survivorAwaitedUntil() time.Duration {
 	writes := slices.DeleteFunc(slices.Clone(s.writes), func(w write) bool { return w.cluster != f.cluster })
 	for _, e := range s.exits {
 		wasSurvivor := e.at >= f.at && s.clusters[f.ids[e.node]] == f.previous
+		wasCutOff := s.wasBroken(before(f.at, attemptTime), cut, between(f.coordinator, e.node))
 		hadJoined := slices.ContainsFunc(writes, func(w write) bool { return w.node == e.node && w.to <= e.at })
-		if wasSurvivor && !hadJoined {
+		if wasSurvivor && !wasCutOff && !hadJoined {
 			return writes[0].to + rejoinWait
 		}
 	}

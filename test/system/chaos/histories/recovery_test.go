@@ -55,31 +55,31 @@ func TestFaultsThatOutlastTheirEvent(t *testing.T) {
 	}
 }
 
-// The cluster 2 is recovered at 10 s, and accepts writes from 12 s.
+// The cluster 2 is recovered at 10 s, and accepts writes from 12 s. The member e exits at 15 s.
 func TestPartitionsAwaitOnlyASurvivorThatHasNotJoined(t *testing.T) {
 	const promptly = 16*sec + time.Millisecond
 	for name, c := range map[string]struct {
-		wasMember, hasJoined bool
-		exit, want           time.Duration
+		change func(*record)
+		want   time.Duration
 	}{
-		"before the recovery": {true, false, 9 * sec, promptly},
-		"before it joins":     {true, false, 15 * sec, 12*sec + time.Millisecond + rejoinWait},
-		"after it has joined": {true, true, 15 * sec, promptly},
-		"as a new process":    {false, false, 15 * sec, promptly},
+		"e has not joined":        {func(*record) {}, 12*sec + time.Millisecond + rejoinWait},
+		"e has joined":            {func(r *record) { r.write("2", span{12 * sec, 14 * sec}, r.e) }, promptly},
+		"e had exited before":     {func(r *record) { r.exits[0].at = 9 * sec }, promptly},
+		"e was not a member":      {func(r *record) { delete(r.clusters, "e1") }, promptly},
+		"e was cut off":           {func(r *record) { r.breakLinks(cut, span{5 * sec, 11 * sec}, r.a, r.e) }, promptly},
+		"there are no partitions": {func(r *record) { r.hasPartitions.Store(false) }, promptly},
 	} {
 		r := autoscaledRecord()
-		if c.wasMember {
-			r.write("1", span{sec, 5 * sec}, r.e)
-		}
-		r.form("2", "1", 10*sec, r.a).ids = map[*node]string{r.e: "e1"}
+		r.hasPartitions.Store(true)
+		r.write("1", span{sec, 5 * sec}, r.e)
+		recovery := r.form("2", "1", 10*sec, r.a)
+		recovery.ids = map[*node]string{r.e: "e1"}
 		r.write("2", span{12 * sec, 20 * sec}, r.a, r.b, r.c, r.d)
-		if c.hasJoined {
-			r.write("2", span{12 * sec, 14 * sec}, r.e)
-		}
-		r.lose(c.exit, r.e)
+		r.lose(15*sec, r.e)
 		delete(r.running, r.e)
+		c.change(r)
 		if got := r.recoveredAt(15 * sec); got != c.want {
-			t.Errorf("e exits %s: recovered at %v, want %v", name, got, c.want)
+			t.Errorf("%s: recovered at %v, want %v", name, got, c.want)
 		}
 	}
 }

@@ -98,6 +98,8 @@ type service struct {
 	commits    *workload.Run // the run of the workloads that commit to a database
 	hasCommits bool          // there is such a workload
 
+	hasPartitions atomic.Bool // a node has logged that partitioned maps are in use
+
 	// mu guards these fields.
 	running  map[*node]*process
 	lastStop time.Duration // when a process last crashed, or started to close
