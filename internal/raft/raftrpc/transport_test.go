@@ -185,8 +185,9 @@ func TestAppendWaitsForFollower(t *testing.T) {
 		if waited := time.Since(<-back); err != nil || waited > 300*time.Millisecond {
 			t.Errorf("append finished %v after the follower returned, error %v; want success within 300ms", waited, err)
 		}
+		n.SetDown("b", true) // first, or the pool could reconnect
 		n.Break()
-		n.SetDown("b", true)
+		synctest.Wait()
 		replicating = false
 		if err := a.AppendEntries("b", b.LocalAddr(), appendOf(1), new(raft.AppendEntriesResponse)); !errors.Is(err,
 			errNotReplicating) {
