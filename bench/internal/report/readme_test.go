@@ -88,8 +88,11 @@ func TestLossesQuoteTheResults(t *testing.T) {
 	}
 	want("causes %.0f times otter's extra queries", extra(imdgoName)/extra("otter"))
 	want("%.0f times otter's total", r.ratio("incident/datadir", "otter", TotalQueries))
-	want("%s reads against %s,", formatInt(r.result("fault/writer", imdgoName, StaleReads).total()),
-		formatInt(r.result("fault/writer", pubSubName, StaleReads).total()))
+	stalePercent := func(cache string) float64 {
+		stale := r.result("fault/writer", cache, StaleReads).total()
+		return 100 * stale / r.result("fault/writer", cache, Reads).total()
+	}
+	want("%.1f %% of the reads against %.1f %%", stalePercent(imdgoName), stalePercent(pubSubName))
 }
 
 func TestChartShowsTheResults(t *testing.T) {
