@@ -180,7 +180,6 @@ func TestOutageOfAPartitionWithoutReplicas(t *testing.T) {
 				metadata, signals = append(metadata, n.Outage), append(signals, p.open(i)[id].Outage)
 			}
 		}
-		defer p.net.Heal()
 		wantNoOutage(t, time.Second, slices.Concat(metadata, signals)...)
 		time.Sleep(300 * time.Millisecond) // pings are 250 ms apart
 		wantOneOutage(t, time.Second, signals...)
@@ -190,6 +189,14 @@ func TestOutageOfAPartitionWithoutReplicas(t *testing.T) {
 		}
 		time.Sleep(50 * time.Millisecond)
 		wantNoOutage(t, time.Second, signals...)
+
+		// The isolated nodes must be back before the cluster closes. Otherwise, the first departure removes one of
+		// them, and the last voter may close before that node has rejoined.
+		p.net.Heal()
+		time.Sleep(3 * time.Second)
+		for i := range p.nodes {
+			wantNoOutage(t, 10*time.Millisecond, p.signals(i)...)
+		}
 	})
 }
 
