@@ -55,8 +55,8 @@ func TestReadmeQuotesTheResults(t *testing.T) {
 	row("request in the chart", func(cache string) string {
 		return span("%.1f", r.ms(hotRows, cache, CPUPerOp), r.ms(slowQueries, cache, CPUPerOp)) + " ms"
 	}, "otter")
-	if ratio := r.ratio(hotRows, "rueidis", UpdateTime); math.Round(ratio) != 2 {
-		t.Errorf("rueidis updates %.1f times as fast, but the README says twice", ratio)
+	if ratio := r.ratio(hotRows, "rueidis", UpdateTime); ratio <= 2 || ratio >= 3 {
+		t.Errorf("rueidis updates %.1f times as fast, but the README says more than twice", ratio)
 	}
 }
 
@@ -79,8 +79,10 @@ func TestLossesQuoteTheResults(t *testing.T) {
 	want("the ratios are %.1f and %.1f", r.roundRatio("zipf/full/2"), r.roundRatio("uniform/full/2"))
 	set := r.median("set/follower/1", imdgoName, P50) / r.median("single/set/1", referenceCache, Time)
 	want("about %.0f times as long as otter's", 10*math.Round(set/10))
-	want("A request needs %s times otter's", span("%.1f", r.ratio(hotRows, "otter", CPUPerOp),
+	want("A request in the chart needs %s times otter's", span("%.1f", r.ratio(hotRows, "otter", CPUPerOp),
 		r.ratio(slowQueries, "otter", CPUPerOp)))
+	want("in %.1f to %.0f times otter's heap", r.ratio("uniform/partial/1", "otter", LiveHeap),
+		r.ratio("zipf/small/1", "otter", LiveHeap))
 	want("about %.0f %% of a core", r.median("idle", "imdgo-secret", CorePercent)/3)
 	want("is %.1f ms, against otter's %.1f", r.ms(hotRows, imdgoName, P99), r.ms(hotRows, "otter", P99))
 	extra := func(cache string) float64 {
