@@ -121,7 +121,11 @@ func eventually(t testing.TB, condition string, holds func() bool) {
 // freeAddr returns an address on host whose port was free a moment ago.
 func freeAddr(t *testing.T, host string) string {
 	t.Helper()
-	l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
+	addrs, err := subprocess.FreeAddrs(1) // the kernel could give an ephemeral port to another test
+	ok(t, err)
+	_, port, err := net.SplitHostPort(addrs[0])
+	ok(t, err)
+	l, err := net.Listen("tcp", net.JoinHostPort(host, port))
 	if err != nil {
 		t.Skipf("listening on %s: %v", host, err)
 	}
