@@ -125,12 +125,12 @@ func freeAddr(t *testing.T, host string) string {
 	ok(t, err)
 	_, port, err := net.SplitHostPort(addrs[0])
 	ok(t, err)
-	l, err := net.Listen("tcp", net.JoinHostPort(host, port))
+	l, err := net.Listen("tcp", net.JoinHostPort(host, "0"))
 	if err != nil {
 		t.Skipf("listening on %s: %v", host, err)
 	}
 	ok(t, l.Close())
-	return l.Addr().String()
+	return net.JoinHostPort(host, port)
 }
 
 // settle waits until all nodes have applied the writes so far. It must be called in a synctest bubble.
