@@ -40,13 +40,13 @@ func Context(ctx context.Context) (guarded context.Context) {
 
 // IsActive reports whether ctx is usable and not done. It does not allocate.
 func IsActive(ctx context.Context) bool {
-	defer ignorePanic()
+	defer IgnorePanic()
 	return ctx.Err() == nil
 }
 
 // Value returns ctx.Value(key), or nil if ctx is nil or that method panics.
 func Value(ctx context.Context, key any) any {
-	defer ignorePanic()
+	defer IgnorePanic()
 	return ctx.Value(key)
 }
 

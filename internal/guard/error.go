@@ -31,7 +31,7 @@ func (e *guardedError) Error() string { return e.text }
 func (e *guardedError) Is(target error) bool { return Is(e.err, target) }
 
 func (e *guardedError) As(target any) bool {
-	defer ignorePanic()
+	defer IgnorePanic()
 	if !errors.As(e.err, target) {
 		return false
 	}
@@ -41,7 +41,7 @@ func (e *guardedError) As(target any) bool {
 
 // Is is like [errors.Is], but reports false if a method of err panics.
 func Is(err, target error) bool {
-	defer ignorePanic()
+	defer IgnorePanic()
 	return errors.Is(err, target)
 }
 
@@ -56,8 +56,8 @@ func Sprint(v any) (text string) {
 	return fmt.Sprint(v)
 }
 
-// ignorePanic makes a function that panics return its zero results. It must be deferred directly.
-func ignorePanic() { _ = recover() }
+// IgnorePanic makes a function that panics return its zero results. It must be deferred directly.
+func IgnorePanic() { _ = recover() }
 
 // Catch guards a call of the application's code, such as a resolver: it stores a panic in *err, and otherwise
 // passes *err through [Error]. It must be deferred directly.
