@@ -52,7 +52,7 @@ func (h *handler) headline(leader string, members []monitor.Member,
 		case "quorum_lost":
 			text = fmt.Sprintf("Writes are failing: %d of %d voters are reachable, and %d are needed",
 				reachable, voters, voters/2+1)
-			advice = "Local reads work, but after a minute, GetOrLoad needs the database. " +
+			advice = "Local reads work. After a minute, each instance reloads its values from the database. " +
 				"Start any process that has exited. " +
 				"If a missing member is still running, repair its network instead of restarting it."
 		case "quorum_at_risk":
