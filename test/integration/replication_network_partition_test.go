@@ -36,6 +36,24 @@ func TestIsolatedLeaderStepsDown(t *testing.T) {
 	})
 }
 
+// A process that is short of CPU time answers late. Its leader must last for as long as the followers wait for it.
+func TestLeaderOutlastsSlowAnswers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3)
+		leader := c.Leader().Cache
+		term := leader.Stats().Term
+		slowLinks(c, 300*time.Millisecond)
+		for i := range 10 {
+			ok(t, leader.Set(key(i), "v"))
+			time.Sleep(time.Second)
+		}
+		if got := leader.Stats().Term; got != term {
+			t.Errorf("the term has changed from %d to %d", term, got)
+		}
+	})
+}
+
 // An isolated follower serves local reads, and its entries expire. Its write errors tell whether the write
 // may have been applied.
 func TestIsolatedFollowerServesLocalReads(t *testing.T) {
