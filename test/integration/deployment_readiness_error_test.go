@@ -138,3 +138,23 @@ func TestNoLeaderIsReportedIfAStrangerHasALostVotersAddress(t *testing.T) {
 		}
 	})
 }
+
+// The first call waits for a leader, and the second fails fast.
+func TestWriteWithoutAClusterNamesTheMissingMembers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
+		defer c.Kill("n1")
+		c.Start("n1")
+		m := mapOn[int](t, c, "n1", "prices")
+		for range 2 {
+			err := m.Set(within(t, 3*time.Second), "tea", 3)
+			wantErr(t, err, imdgo.ErrNoLeader)
+			wantErrText(t, err, `only ["n1:6701"] of ["n1:6701" "n2:6701" "n3:6701"] responded`)
+			if errors.Is(err, imdgo.ErrTimeout) || errors.Is(err, imdgo.ErrUnknownOutcome) {
+				t.Errorf("Set = %v, want only ErrNoLeader", err)
+			}
+			time.Sleep(30 * time.Second)
+		}
+	})
+}
