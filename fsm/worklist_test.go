@@ -167,6 +167,50 @@ func TestIndexFreesMemoryAfterShrinking(t *testing.T) {
 	}
 }
 
+// turnOver writes n new sessions, and evicts the victims that the planner nominates.
+func (r *replica) turnOver(n uint64) {
+	for i := range n {
+		write := put(sessions, fmt.Sprint(i), 1)
+		d := command.Decisions{Victims: command.Victims{MaxBytes: command.MaxVictims}}
+		r.Planner.AddVictims(&d.Victims, int64(len(write)))
+		r.apply(0, &d, batchOf(alice, i+1, i+1, 0, write))
+	}
+}
+
+// The small maps are older than the sessions, and nobody reads them.
+func TestTinyMapsAreEvictedLast(t *testing.T) {
+	const capacity = 800 // in entries
+	for name, test := range map[string]struct {
+		entries          []int // of each small map
+		emptied          int   // the number of maps that have lost all entries
+		minLeft, maxLeft int
+	}{
+		"a tiny map":               {[]int{20}, 0, 20, 20},
+		"beside many empty maps":   {[]int{20}, 100, 20, 20},
+		"a larger map":             {[]int{200}, 0, 0, capacity / 32},
+		"many maps that are small": {slices.Repeat([]int{10}, 40), 0, 0, capacity / 16},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newReplica(t)
+			r.apply(0, &command.Decisions{Limit: command.Budget{Member: "n1", Bytes: capacity * store.Cost(4, 1)}})
+			for i, n := range test.entries {
+				for key := range n {
+					r.do(0, put(mapNamed(fmt.Sprint("small", i)), fmt.Sprint(key), 1))
+				}
+			}
+			for i := range test.emptied {
+				m := mapNamed(fmt.Sprint("emptied", i))
+				r.do(0, put(m, "k", 1))
+				r.do(0, command.AppendDelete(nil, timeout, m, []string{"k"}))
+			}
+			r.turnOver(2 * capacity)
+			if left := r.Account().Entries - r.Table(sessions.Name).Len(); left < test.minLeft || left > test.maxLeft {
+				t.Errorf("%d entries of small maps are left, want %d to %d", left, test.minLeft, test.maxLeft)
+			}
+		})
+	}
+}
+
 // The tracking entries are older than all others, and nobody reads them.
 func TestTrackingEntriesAreEvictedLastWhileTheyAreFew(t *testing.T) {
 	const capacity = 800 // in entries
@@ -185,12 +229,7 @@ func TestTrackingEntriesAreEvictedLastWhileTheyAreFew(t *testing.T) {
 			for i, n := range test.entries {
 				r.do(0, fillTagged(command.Target{Name: fmt.Sprint(i), Type: command.InvalidationFlag}, n))
 			}
-			for i := range uint64(2 * capacity) {
-				write := put(sessions, fmt.Sprint(i), 1)
-				d := command.Decisions{Victims: command.Victims{MaxBytes: command.MaxVictims}}
-				r.Planner.AddVictims(&d.Victims, int64(len(write)))
-				r.apply(0, &d, batchOf(alice, i+1, i+1, 0, write))
-			}
+			r.turnOver(2 * capacity)
 			if left := r.Account().Entries - r.Table(sessions.Name).Len(); left < test.minLeft || left > test.maxLeft {
 				t.Errorf("%d tracking entries are left, want %d to %d", left, test.minLeft, test.maxLeft)
 			}
