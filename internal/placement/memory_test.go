@@ -115,3 +115,30 @@ func TestLostPartitionDisplacesNoReplica(t *testing.T) {
 		t.Errorf("Fit() returned unexpected placement %v", want)
 	}
 }
+
+// All four partitions are full, and so are the replicated maps. Equal limits would give the first partition no more
+// than its pinned entries, and every write of an evictable one would fail.
+func TestPartitionHasRoomBeyondItsPinnedEntries(t *testing.T) {
+	const share, pinned = nodeBytes / 2, nodeBytes / 5
+	node := []ProcessID{"n0"}
+	replicas := [][]ProcessID{node, node, node, node}
+	const rest = (share - pinned) / 3
+	usage := []Usage{{Used: pinned, Pinned: pinned, Limit: pinned},
+		{Used: rest, Limit: rest}, {Used: rest, Limit: rest}, {Used: rest, Limit: rest}}
+	replicated := Replicated{Usage: Usage{Used: share, Limit: share}, Share: share, Max: nodeBytes, Nodes: node}
+	pinnedOnly := NewMemory(map[ProcessID]int64{"n0": share}, []Usage{usage[0], {}, {}, {}})
+	m := pinnedOnly.With(replicated, map[ProcessID]int64{"n0": nodeBytes}, usage)
+	for range 2 { // the first call takes the memory from the others
+		for p, limit := range m.Limits(replicas) {
+			u := &m.usage[p]
+			u.Limit = limit
+			u.Used = min(u.Used, limit)
+		}
+	}
+	if limit := m.usage[0].Limit; limit < pinned+pinned/8 {
+		t.Errorf("the limit is %d, want an eighth more than the pinned %d bytes", limit, pinned)
+	}
+	if m.CanGrow(replicas, 1, m.Next(1, m.usage[1].Limit)) {
+		t.Error("another partition can grow into that room, so its writes would wait for it in vain")
+	}
+}
