@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"unicode/utf8"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
@@ -147,4 +148,26 @@ func TestCountersAreMonotonic(t *testing.T) {
 		after("partitions have moved", nil)
 		after("a map was dropped", cache.Cluster().Drop(t.Context(), "m"))
 	})
+}
+
+// Prometheus rejects a whole scrape if a label is not UTF-8, or if a series appears twice.
+func TestLabelsOfMapsWithInvalidNames(t *testing.T) {
+	t.Parallel()
+	c := newSingleNode(t)
+	for _, name := range []string{"caf\xe9", "caf\xe8", "caf\uFFFD", "café"} {
+		ok(t, open[string, string](t, c, name).Set(ctx, "k", "x"))
+	}
+	values := make(map[string]float64)
+	for _, m := range c.Cluster().Metrics() {
+		for _, s := range m.Samples {
+			series := fmt.Sprint(m.Name, s.Labels)
+			if _, isSeen := values[series]; isSeen || !utf8.ValidString(series) {
+				t.Errorf("the series %q appears twice, or is not UTF-8", series)
+			}
+			values[series] = s.Value
+		}
+	}
+	if got := values["imdgo_map_entries[{map caf\uFFFD}]"]; got != 3 {
+		t.Errorf("the maps that share a label have %v entries, want 3", got)
+	}
 }
