@@ -29,6 +29,8 @@ jobs:
             command: make -k vuln fuzz VULNDB= FUZZ_TIME=1m
           - name: other platforms
             command: make cross-vet
+          - name: newest dependencies
+            command: make test/compat/newest
     steps:
       - uses: actions/checkout@v7
         with:
