@@ -3,6 +3,7 @@ package admin
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"mime"
 	"net/http"
 	"net/http/httptest"
@@ -215,9 +216,7 @@ func (c *client) do(request, body string, status int) (http.Header, string) {
 	method, path, _ := strings.Cut(request, " ")
 	r := httptest.NewRequest(method, path, strings.NewReader(body))
 	r.Host = "localhost:6801"
-	for name, values := range c.header {
-		r.Header[name] = values
-	}
+	maps.Copy(r.Header, c.header)
 	w := roundTrip(c.Handler, r)
 	result := w.Result()
 	if result.StatusCode != status {

@@ -45,7 +45,7 @@ func TestDecodeKeepsNumbersThatFit(t *testing.T) {
 	fits(t, int64(math.MinInt32), int32(math.MinInt32))
 	fits(t, uint64(math.MaxInt64), int64(math.MaxInt64))
 	fits(t, 255, uint8(255))
-	fits(t, 5, ptr(5))
+	fits(t, 5, new(5))
 	fits(t, 5, optional{5})
 	fits(t, uint64(math.MaxUint64), uint64(math.MaxUint64))
 	fits(t, 1<<24, float32(1<<24))

@@ -176,8 +176,7 @@ func (w *keyWalk) visit(t reflect.Type, path string, offset int) error {
 }
 
 func (w *keyWalk) visitStruct(t reflect.Type, path string, offset int) error {
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for f := range t.Fields() {
 		if f.Name == "_" { // == ignores it too
 			continue
 		}

@@ -28,7 +28,7 @@ func (r *fakeDNS) LookupNetIP(_ context.Context, _, host string) (ips []netip.Ad
 	if r.hosts[host] == "?" {
 		return nil, errNoResponse
 	}
-	for _, ip := range strings.Fields(r.hosts[host]) {
+	for ip := range strings.FieldsSeq(r.hosts[host]) {
 		ips = append(ips, netip.MustParseAddr(ip))
 	}
 	return ips, nil

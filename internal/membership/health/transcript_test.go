@@ -166,14 +166,14 @@ func (w *world) do(verb string, args []string) (effects []string) {
 		w.locked(func() { w.traces = verb == "trace" })
 		return w.wait(w.duration(args[0]))
 	case "roundtrip": // between each node of one set and each node of another
-		for _, a := range strings.Split(args[0], "") {
-			for _, b := range strings.Split(args[1], "") {
+		for a := range strings.SplitSeq(args[0], "") {
+			for b := range strings.SplitSeq(args[1], "") {
 				d := w.duration(args[2])
 				w.locked(func() { w.delays[[2]string{a, b}], w.delays[[2]string{b, a}] = d, d })
 			}
 		}
 	case "disk": // 0s means idle
-		for _, name := range strings.Split(args[0], "") {
+		for name := range strings.SplitSeq(args[0], "") {
 			n, d := w.nodes[name], w.duration(args[1])
 			w.locked(func() { n.disk, n.last = d, cmp.Or(d, n.last) })
 		}

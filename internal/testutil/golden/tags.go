@@ -37,8 +37,7 @@ func checkTags(t reflect.Type) error {
 
 // checkFields checks the fields of a struct, including those of embedded structs, which share its keys.
 func checkFields(t reflect.Type, keys map[string]bool) (err error) {
-	for i := range t.NumField() {
-		f := t.Field(i)
+	for f := range t.Fields() {
 		key, _, _ := strings.Cut(f.Tag.Get("msgpack"), ",")
 		switch {
 		case key == "-" || (!f.IsExported() && !f.Anonymous):
