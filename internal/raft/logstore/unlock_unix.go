@@ -3,10 +3,14 @@
 package logstore
 
 import (
+	"io"
 	"os"
 
 	"golang.org/x/sys/unix"
 )
+
+// unmap does nothing, because a file that is mapped into memory can still be removed.
+func unmap(io.Closer) {}
 
 // unlockAndClose releases a file that bbolt may have left open after a panic. Closing alone is not enough,
 // because the memory mapping keeps the lock.
