@@ -48,3 +48,21 @@ jobs:
       - run: sudo .ci/install-promtool
         if: matrix.name == 'long tests'
       - run: ${{ matrix.command }}
+
+  # The README's two commands, as a user runs them.
+  readme:
+    name: ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [windows-latest, macos-latest]
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.26"
+          check-latest: true
+      - run: go run ./cmd/imdgo demo
+      - run: go test ./...
