@@ -147,7 +147,7 @@ func TestStoppedNodeFailsReadsImmediately(t *testing.T) {
 		defer c.Close() // reports the lost directory
 		m := open[string, int](t, c, "m")
 		ok(t, m.Set(ctx, "k", 1))
-		ok(t, os.RemoveAll(dir))
+		ok(t, os.Remove(filepath.Join(dir, "identity")))
 		time.Sleep(2 * time.Second)
 		start := time.Now()
 		longCtx, cancel := context.WithTimeout(ctx, time.Hour)
