@@ -207,6 +207,9 @@ func TestTinyMapsAreEvictedLast(t *testing.T) {
 			if left := r.Account().Entries - r.Table(sessions.Name).Len(); left < test.minLeft || left > test.maxLeft {
 				t.Errorf("%d entries of small maps are left, want %d to %d", left, test.minLeft, test.maxLeft)
 			}
+			if n := len(r.worklist.evictable); n > len(test.entries)+1 {
+				t.Errorf("%d maps are still candidates for eviction, including empty ones", n)
+			}
 		})
 	}
 }
