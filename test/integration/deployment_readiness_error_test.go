@@ -139,16 +139,18 @@ func TestNoLeaderIsReportedIfAStrangerHasALostVotersAddress(t *testing.T) {
 	})
 }
 
-// The first call waits for a leader, and the second fails fast.
+// The first call waits for a leader, and the others fail fast.
 func TestWriteWithoutAClusterNamesTheMissingMembers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.WithManualStart())
 		defer c.Kill("n1")
 		c.Start("n1")
-		m := mapOn[int](t, c, "n1", "prices")
-		for range 2 {
-			err := m.Set(within(t, 3*time.Second), "tea", 3)
+		prices := mapOn[int](t, c, "n1", "prices")
+		carts := openPartitioned[int](t, c.Node("n1").Cache, "carts")
+		type setFunc = func(context.Context, string, int, ...imdgo.WriteOption) error
+		for _, set := range []setFunc{prices.Set, prices.Set, carts.Set} {
+			err := set(within(t, 3*time.Second), "tea", 3)
 			wantErr(t, err, imdgo.ErrNoLeader)
 			wantErrText(t, err, `only ["n1:6701"] of ["n1:6701" "n2:6701" "n3:6701"] responded`)
 			if errors.Is(err, imdgo.ErrTimeout) || errors.Is(err, imdgo.ErrUnknownOutcome) {
