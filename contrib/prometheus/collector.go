@@ -58,7 +58,7 @@ func convert(m monitor.Metric, s monitor.Sample) prometheus.Metric {
 		}
 		out, err = prometheus.NewConstMetric(desc, kind, s.Value)
 	}
-	if err != nil { // for example, a map name that is not valid UTF-8
+	if err != nil {
 		return prometheus.NewInvalidMetric(desc, err)
 	}
 	return out
