@@ -32,7 +32,7 @@ func ExampleNew() {
 	}
 	defer cache.Close()
 
-	tokens, err := cachestore.New(cache, "tokens", imdgo.OnlyCopy(), imdgo.MaxEntries(1))
+	tokens, err := cachestore.New(cache, "tokens", imdgo.Authoritative(), imdgo.MaxEntries(1))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func ExampleStore_Set() {
 
 // Only the first request with an idempotency key claims it.
 func ExampleStore_SetIfAbsent() {
-	claims, closeCache := openStore(imdgo.OnlyCopy(), imdgo.MaxBytes(16<<20))
+	claims, closeCache := openStore(imdgo.Authoritative(), imdgo.MaxBytes(16<<20))
 	defer closeCache()
 
 	for range 2 {
@@ -102,7 +102,7 @@ func ExampleStore_SetIfAbsent() {
 
 // The counter expires 15 minutes after the first failed login.
 func ExampleStore_Increment() {
-	counters, closeCache := openStore(imdgo.OnlyCopy(), imdgo.MaxBytes(16<<20))
+	counters, closeCache := openStore(imdgo.Authoritative(), imdgo.MaxBytes(16<<20))
 	defer closeCache()
 	ctx := context.Background()
 
@@ -119,7 +119,7 @@ func ExampleStore_Increment() {
 
 // A link to reset a password works only once.
 func ExampleStore_GetAndDelete() {
-	tokens, closeCache := openStore(imdgo.OnlyCopy(), imdgo.MaxBytes(16<<20))
+	tokens, closeCache := openStore(imdgo.Authoritative(), imdgo.MaxBytes(16<<20))
 	defer closeCache()
 	ctx := context.Background()
 

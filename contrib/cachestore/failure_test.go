@@ -57,7 +57,7 @@ func wantPage(t *testing.T, s *Store) {
 func TestSurvivorOfTwoKeepsServingItsEntries(t *testing.T) {
 	forEachCrash(t, 2, func(t *testing.T, c *imdgotest.Cluster, victim, survivor *imdgotest.Node) {
 		store := open(t, survivor)
-		tokens, err := New(survivor.Cache, "tokens", imdgo.OnlyCopy())
+		tokens, err := New(survivor.Cache, "tokens", imdgo.Authoritative())
 		ok(t, err)
 		fill(t, store)
 		fill(t, tokens)
@@ -133,7 +133,7 @@ func TestSurvivorOfTwoServesNoRowThatItHasChanged(t *testing.T) {
 }
 
 func TestFailedWritesOfTheSurvivorRemoveNoToken(t *testing.T) {
-	for name, opt := range onlyCopyOptions {
+	for name, opt := range authoritativeOptions {
 		t.Run(name, func(t *testing.T) {
 			forEachCrash(t, 2, func(t *testing.T, c *imdgotest.Cluster, victim, survivor *imdgotest.Node) {
 				tokens := open(t, survivor, opt)
@@ -159,7 +159,7 @@ func TestEntriesSurviveACrashOfOneOfThree(t *testing.T) {
 	forEachCrash(t, 3, func(t *testing.T, c *imdgotest.Cluster, victim, survivor *imdgotest.Node) {
 		fill(t, open(t, victim))
 		store := open(t, survivor)
-		tokens, err := New(survivor.Cache, "tokens", imdgo.OnlyCopy())
+		tokens, err := New(survivor.Cache, "tokens", imdgo.Authoritative())
 		ok(t, err)
 		fill(t, tokens)
 		c.Kill(victim.Name)
@@ -202,7 +202,7 @@ func TestIsolatedInstanceServesWhatItHas(t *testing.T) {
 func TestIsolatedInstanceStopsReadingAfterItsMaxStaleness(t *testing.T) {
 	for bound, opt := range map[time.Duration]imdgo.MapOption{
 		time.Second:     imdgo.MaxStaleness(time.Second),
-		5 * time.Second: imdgo.OnlyCopy(),
+		5 * time.Second: imdgo.Authoritative(),
 	} {
 		t.Run(fmt.Sprintf("%T", opt), func(t *testing.T) {
 			runCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
@@ -270,7 +270,7 @@ func TestWriteThatTimesOutRemovesTheOldValueAfterTheOutage(t *testing.T) {
 
 func TestInstanceThatHasNotJoinedReportsNoMiss(t *testing.T) {
 	for name, opts := range map[string][]imdgo.MapOption{
-		"default": nil, "NoEviction": {imdgo.NoEviction}, "OnlyCopy": {imdgo.OnlyCopy()},
+		"default": nil, "NoEviction": {imdgo.NoEviction}, "Authoritative": {imdgo.Authoritative()},
 	} {
 		for _, n := range []int{2, 3} {
 			t.Run(fmt.Sprintf("%s with %d instances", name, n), func(t *testing.T) {
@@ -320,9 +320,9 @@ func TestFailedSetCausesNoMissBeforeTheInstanceHasJoined(t *testing.T) {
 
 func TestInvalidateOfAnIsolatedInstanceRemovesNoLaterToken(t *testing.T) {
 	runCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
-		connected := open(t, c.Leader(), imdgo.OnlyCopy())
+		connected := open(t, c.Leader(), imdgo.Authoritative())
 		follower := c.Followers()[0]
-		isolated := open(t, follower, imdgo.OnlyCopy())
+		isolated := open(t, follower, imdgo.Authoritative())
 		c.Isolate(follower.Name)
 		time.Sleep(10 * time.Second)
 		wantFailure(t, "Invalidate", func() error { return isolated.Invalidate(t.Context(), "k") })

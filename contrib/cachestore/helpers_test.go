@@ -115,5 +115,8 @@ func wantFailure(t *testing.T, name string, call func() error) {
 	}
 }
 
-// onlyCopyOptions holds the options with which a store keeps the only copy of its values.
-var onlyCopyOptions = map[string]imdgo.MapOption{"OnlyCopy": imdgo.OnlyCopy(), "NoEviction": imdgo.NoEviction}
+// authoritativeOptions holds the options with which a store keeps the only copy of its values.
+var authoritativeOptions = map[string]imdgo.MapOption{
+	"Authoritative": imdgo.Authoritative(),
+	"NoEviction":    imdgo.NoEviction,
+}

@@ -117,7 +117,7 @@ func TestAMissFromBeforeTheJoinIsNotTrusted(t *testing.T) {
 
 func TestAFloodEvictsNoToken(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
-		store := open(t, c.Leader(), imdgo.OnlyCopy(), imdgo.MaxBytes(100_000))
+		store := open(t, c.Leader(), imdgo.Authoritative(), imdgo.MaxBytes(100_000))
 		err := store.Set(t.Context(), "token", []byte("used"), time.Hour)
 		for i := 0; i < 200 && err == nil; i++ {
 			err = store.Set(t.Context(), fmt.Sprint(i), make([]byte, 1000), time.Hour)
@@ -130,10 +130,10 @@ func TestAFloodEvictsNoToken(t *testing.T) {
 	})
 }
 
-func TestAddingOnlyCopyKeepsTheEntries(t *testing.T) {
+func TestAddingAuthoritativeKeepsTheEntries(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
 		ok(t, open(t, c.Leader()).Set(t.Context(), "token", []byte("used"), time.Hour))
-		wantValue(t, open(t, c.Leader(), imdgo.OnlyCopy()), "token", "used")
+		wantValue(t, open(t, c.Leader(), imdgo.Authoritative()), "token", "used")
 	})
 }
 
@@ -317,7 +317,7 @@ func TestACommandCannotRead(t *testing.T) {
 }
 
 func TestFailedSetRemovesNoToken(t *testing.T) {
-	for name, opt := range onlyCopyOptions {
+	for name, opt := range authoritativeOptions {
 		t.Run(name, func(t *testing.T) {
 			runCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
 				instance, command := open(t, c.Leader(), opt), openCommand(t, c, opt)
@@ -345,10 +345,10 @@ func TestNegativeTTLChangesNothing(t *testing.T) {
 	})
 }
 
-func TestAnotherSchemaVersionIsAMissUnlessTheValueIsTheOnlyCopy(t *testing.T) {
+func TestAnotherSchemaVersionIsAMissUnlessTheMapIsAuthoritative(t *testing.T) {
 	runCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
 		ok(t, open(t, c.Leader()).Set(t.Context(), "k", []byte("v"), 0))
 		wantError(t, open(t, c.Leader(), imdgo.SchemaVersion(2)), "k", imdgo.ErrNotFound)
-		wantError(t, open(t, c.Leader(), imdgo.SchemaVersion(2), imdgo.OnlyCopy()), "k", imdgo.ErrMapMismatch)
+		wantError(t, open(t, c.Leader(), imdgo.SchemaVersion(2), imdgo.Authoritative()), "k", imdgo.ErrMapMismatch)
 	})
 }

@@ -20,7 +20,7 @@ const (
 	harmless                     // it changes nothing, because the map behaves that way in any case
 )
 
-// optionEffects has a column for each of: Map, Map of any, Map with OnlyCopy, PartitionedMap, InvalidationMap,
+// optionEffects has a column for each of: Map, Map of any, Map with Authoritative, PartitionedMap, InvalidationMap,
 // cachestore and sessionstore.
 var optionEffects = map[string][7]optionEffect{
 	"TTL":           {works, works, works, works, works, works, invalid},
@@ -40,7 +40,7 @@ var optionEffects = map[string][7]optionEffect{
 	"Eventual":      {harmless, harmless, works, harmless, invalid, harmless, works},
 	"Linearizable":  {works, works, works, works, invalid, works, works},
 	"MaxStaleness":  {works, works, works, works, works, works, works},
-	"OnlyCopy":      {works, works, harmless, works, invalid, works, harmless},
+	"Authoritative": {works, works, harmless, works, invalid, works, harmless},
 }
 
 // allMapOptions returns each option for values of type V, after any other that it needs.
@@ -63,7 +63,7 @@ func allMapOptions[V any]() map[string][]imdgo.MapOption {
 		"Eventual":      {imdgo.Eventual},
 		"Linearizable":  {imdgo.Linearizable},
 		"MaxStaleness":  {imdgo.MaxStaleness(time.Minute)},
-		"OnlyCopy":      {imdgo.OnlyCopy()},
+		"Authoritative": {imdgo.Authoritative()},
 	}
 }
 
@@ -87,7 +87,7 @@ func TestEveryMapOptionWorksOrIsInvalid(t *testing.T) {
 	t.Parallel()
 	tryOptions[record](t, 0, "a Map", imdgo.OpenMap[string, record])
 	tryOptions[any](t, 1, "a Map of any", imdgo.OpenMap[string, any])
-	tryOptions[record](t, 2, "a Map with OnlyCopy", imdgo.OpenMap[string, record], imdgo.OnlyCopy())
+	tryOptions[record](t, 2, "a Map with Authoritative", imdgo.OpenMap[string, record], imdgo.Authoritative())
 	tryOptions[int](t, 3, "a PartitionedMap", imdgo.OpenPartitionedMap[string, int])
 	tryOptions[int](t, 4, "an InvalidationMap", imdgo.OpenInvalidationMap[string, int])
 	tryOptions[[]byte](t, 5, "a cachestore", cachestore.New)

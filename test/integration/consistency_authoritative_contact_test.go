@@ -18,8 +18,8 @@ func TestInstanceThatAWriteHasSkippedWaitsForAQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		paused := c.Followers()[0]
-		writer := open[string, int](t, c.Leader().Cache, "m", imdgo.OnlyCopy())
-		reader := open[string, int](t, paused.Cache, "m", imdgo.OnlyCopy())
+		writer := open[string, int](t, c.Leader().Cache, "m", imdgo.Authoritative())
+		reader := open[string, int](t, paused.Cache, "m", imdgo.Authoritative())
 		writeDuringPause := func(write func() error) error {
 			c.Isolate(paused.Name)
 			time.AfterFunc(2*time.Second, c.Heal)
@@ -42,13 +42,13 @@ func TestThirdInstanceOfAPairStopsAcceptingADeletedSession(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 2)
-		maps := []*imdgo.Map[string, int]{open[string, int](t, c.Followers()[0].Cache, "m", imdgo.OnlyCopy())}
+		maps := []*imdgo.Map[string, int]{open[string, int](t, c.Followers()[0].Cache, "m", imdgo.Authoritative())}
 		isolated := []string{c.Followers()[0].Name, "n3"}
-		writer := open[string, int](t, c.Leader().Cache, "m", imdgo.OnlyCopy())
+		writer := open[string, int](t, c.Leader().Cache, "m", imdgo.Authoritative())
 		ok(t, writer.Set(ctx, "k", 1))
 		_, err := maps[0].GetEntry(ctx, "k") // while it is one of two
 		ok(t, err)
-		maps = append(maps, open[string, int](t, c.Start("n3").Cache, "m", imdgo.OnlyCopy()))
+		maps = append(maps, open[string, int](t, c.Start("n3").Cache, "m", imdgo.Authoritative()))
 		for i, name := range isolated {
 			c.WaitReady()
 			ok(t, writer.Set(ctx, "k", 1))
@@ -66,7 +66,7 @@ func TestIsolatedInstanceStopsReadingPartitionedSessions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(3)))
 		n := c.Followers()[0]
-		m := openPartitioned[int](t, n.Cache, "m", imdgo.OnlyCopy())
+		m := openPartitioned[int](t, n.Cache, "m", imdgo.Authoritative())
 		ok(t, m.Set(ctx, "k", 1))
 		c.WaitReady()
 		c.Isolate(n.Name)
@@ -81,14 +81,14 @@ func TestIsolatedInstanceStopsReadingPartitionedSessions(t *testing.T) {
 	})
 }
 
-func TestChosenConsistencyReplacesTheContactOfOnlyCopy(t *testing.T) {
+func TestChosenConsistencyReplacesTheContactOfAuthoritative(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		n := c.Followers()[0]
-		plain := open[string, int](t, n.Cache, "m", imdgo.OnlyCopy())
-		eventual := open[string, int](t, n.Cache, "m", imdgo.OnlyCopy(), imdgo.Eventual)
-		bounded := open[string, int](t, n.Cache, "m", imdgo.MaxStaleness(time.Minute), imdgo.OnlyCopy())
+		plain := open[string, int](t, n.Cache, "m", imdgo.Authoritative())
+		eventual := open[string, int](t, n.Cache, "m", imdgo.Authoritative(), imdgo.Eventual)
+		bounded := open[string, int](t, n.Cache, "m", imdgo.MaxStaleness(time.Minute), imdgo.Authoritative())
 		ok(t, plain.Set(ctx, "k", 1))
 		c.Isolate(n.Name)
 		defer c.Heal()
@@ -108,7 +108,7 @@ func TestFewReadsOfSessionsWaitForAQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		slowLinks(c, time.Millisecond)
-		m := open[string, int](t, c.Followers()[0].Cache, "m", imdgo.OnlyCopy())
+		m := open[string, int](t, c.Followers()[0].Cache, "m", imdgo.Authoritative())
 		waits := 0
 		for range 1000 {
 			start := time.Now()
@@ -126,7 +126,7 @@ func TestFewReadsOfSessionsWaitForAQuorum(t *testing.T) {
 // readSessionDuring reads a session on n every 20 ms while f runs. Each read must succeed within two seconds, the
 // limit of cachestore.
 func readSessionDuring(t *testing.T, n *imdgotest.Node, f func()) {
-	m := open[string, int](t, n.Cache, "m", imdgo.OnlyCopy())
+	m := open[string, int](t, n.Cache, "m", imdgo.Authoritative())
 	ok(t, m.Set(ctx, "k", 1))
 	done := make(chan struct{})
 	var reads sync.WaitGroup
@@ -186,11 +186,11 @@ func TestOnlyAMaxStalenessAboveTheDefaultAcceptsADeletedSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		n := c.Followers()[0]
-		writer := open[string, int](t, c.Leader().Cache, "m", imdgo.OnlyCopy())
-		plain := open[string, int](t, n.Cache, "m", imdgo.OnlyCopy())
+		writer := open[string, int](t, c.Leader().Cache, "m", imdgo.Authoritative())
+		plain := open[string, int](t, n.Cache, "m", imdgo.Authoritative())
 		for bound, want := range map[time.Duration]error{3: imdgo.ErrStale, 5: imdgo.ErrStale, 6: nil} {
 			option := imdgo.MaxStaleness(bound * time.Second)
-			bounded := open[string, int](t, n.Cache, "m", imdgo.OnlyCopy(), option)
+			bounded := open[string, int](t, n.Cache, "m", imdgo.Authoritative(), option)
 			ok(t, plain.Set(ctx, "k", 1))
 			c.Isolate(n.Name)
 			ok(t, writer.Delete(ctx, "k"))

@@ -184,7 +184,7 @@ func TestWritesSucceedDuringRestartsAndScaleIn(t *testing.T) {
 	forEachStorage(t, func(t *testing.T, opts ...imdgotest.Option) {
 		c := imdgotest.NewCluster(t, 5, opts...)
 		slowLinks(c, time.Millisecond)
-		m := openPartitioned[int](t, c.Node("n1").Cache, "m", imdgo.OnlyCopy())
+		m := openPartitioned[int](t, c.Node("n1").Cache, "m", imdgo.Authoritative())
 		ok(t, m.Set(ctx, key(0), 1))
 		written := 1
 		var done atomic.Bool

@@ -15,7 +15,7 @@ func TestDeleteTagsEndsTheSessionsOfALargeTag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &fixture{name: "sessions", log: new(lockedBuffer)}
 		s.startWithLargeTag(t)
-		m := openOn[int](t, s, s.Followers()[0].Name, imdgo.OnlyCopy(), tagsFromKey)
+		m := openOn[int](t, s, s.Followers()[0].Name, imdgo.Authoritative(), tagsFromKey)
 		ok(t, m.SetMany(ctx, map[string]int{"tenant/phone": 1, "other/phone": 2}))
 		ok(t, s.Leader().Cache.DeleteTags(ctx, "tenant", "unused", "tenant"))
 		_, err := m.GetEntry(ctx, "tenant/phone", imdgo.Eventual)
@@ -31,7 +31,7 @@ func TestDeleteTagsIsConfirmedAndNeverRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
 		leader, isolated := c.Leader(), c.Followers()[0]
-		m := open[string, int](t, isolated.Cache, "m", imdgo.OnlyCopy(), tagsFromKey)
+		m := open[string, int](t, isolated.Cache, "m", imdgo.Authoritative(), tagsFromKey)
 		ok(t, m.SetMany(ctx, valuesFor([]string{"ada/", "bob/", "eve/"}, 1)))
 		wantErr(t, leader.Cache.DeleteTags(ctx, "bob", ""), imdgo.ErrInvalid)
 		ok(t, leader.Cache.DeleteTags(ctx))
@@ -57,7 +57,7 @@ func TestDeleteTagsNeedsEveryPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
 		cache := c.Leader().Cache
-		m := openPartitioned[int](t, cache, "m", imdgo.OnlyCopy(), tagsFromKey)
+		m := openPartitioned[int](t, cache, "m", imdgo.Authoritative(), tagsFromKey)
 		ok(t, m.SetMany(ctx, valuesFor(append(manyKeys("ada/", 50), "bob/"), 1)))
 		ok(t, cache.DeleteTags(ctx, "ada"))
 		wantResults(t, result(m.Len(ctx)), "1 <nil>")

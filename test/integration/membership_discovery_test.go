@@ -366,7 +366,7 @@ func TestMinInstancesAboveTheLengthOfAListHasNoEffect(t *testing.T) {
 		c.Start("n1", imdgo.WithMinInstances(9))
 		c.Start("n2", imdgo.WithMinInstances(2))
 		c.WaitReady()
-		sessions := open[string, int](t, c.Node("n1").Cache, "m", imdgo.OnlyCopy())
+		sessions := open[string, int](t, c.Node("n1").Cache, "m", imdgo.Authoritative())
 		ok(t, sessions.Set(ctx, "k", 1))
 		time.Sleep(time.Minute)
 		for _, n := range c.Nodes() {
@@ -377,7 +377,7 @@ func TestMinInstancesAboveTheLengthOfAListHasNoEffect(t *testing.T) {
 
 		c.Isolate("n2")
 		defer c.Heal()
-		time.Sleep(2 * onlyCopyStaleness)
+		time.Sleep(2 * authoritativeStaleness)
 		wantResults(t, result(sessions.Get("k")), "1 true")
 	})
 }

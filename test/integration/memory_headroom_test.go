@@ -149,7 +149,7 @@ func TestHeadroomTakesNoRoomFromSessions(t *testing.T) {
 			if hasHeadroom {
 				atMost(t, "a hit", keepReading(read), 0)
 			}
-			sessions := open[string, []byte](t, c, "sessions", imdgo.OnlyCopy())
+			sessions := open[string, []byte](t, c, "sessions", imdgo.Authoritative())
 			for ; ; fit[hasHeadroom]++ {
 				err := sessions.Set(ctx, key(fit[hasHeadroom]), make([]byte, 4000))
 				if errors.Is(err, imdgo.ErrFull) {

@@ -69,7 +69,7 @@ func TestStalePlacementTableDeletesNoFiles(t *testing.T) {
 func TestDeleteTagsWaitsForPlacementTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
-		m := openPartitioned[int](t, c.Leader().Cache, "m", imdgo.OnlyCopy(), tagsFromKey)
+		m := openPartitioned[int](t, c.Leader().Cache, "m", imdgo.Authoritative(), tagsFromKey)
 		ok(t, m.Set(ctx, "ada/phone", 1))
 		failpoint.SetHook(func(point string, node any) bool {
 			if point == "placement table loaded" && node == c.Clock().Node("n4") {

@@ -14,7 +14,7 @@ func TestChosenTagDeletesNoOtherEntries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cache := newSingleNode(t)
-		m := open[string, int](t, cache, "sessions", imdgo.OnlyCopy(), tagsFromKey)
+		m := open[string, int](t, cache, "sessions", imdgo.Authoritative(), tagsFromKey)
 		ok(t, m.Set(ctx, "ada/phone", 1))
 		ok(t, cache.DeleteTags(ctx, collidesWithAda))
 		wantResults(t, readLatest(m, "ada/phone"), "1")

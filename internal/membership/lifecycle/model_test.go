@@ -290,23 +290,23 @@ func (w *world) isSettled() bool {
 
 // history is what the invariants need to know about the past.
 type history struct {
-	writes       int                // the number of writes so far
-	acknowledged uint64             // the committed writes, except those whose loss is excused
-	voters       int                // the number of voters at the last commit or recovery
-	intact       []transport.NodeID // those of them that have not crashed
-	onlyCopy     transport.NodeID   // the node that has recovered, until its cluster commits
-	listed       []transport.NodeID // the nodes that an initial configuration has listed on the strength of a promise
-	violation    error
+	writes        int                // the number of writes so far
+	acknowledged  uint64             // the committed writes, except those whose loss is excused
+	voters        int                // the number of voters at the last commit or recovery
+	intact        []transport.NodeID // those of them that have not crashed
+	authoritative transport.NodeID   // the node that has recovered, until its cluster commits
+	listed        []transport.NodeID // the nodes that an initial configuration has listed on the strength of a promise
+	violation     error
 }
 
 func (w *world) noteCommit(l *node) {
 	w.acknowledged |= l.log.writes
-	w.onlyCopy = ""
+	w.authoritative = ""
 	w.noteVoters(l)
 }
 
 func (w *world) noteRecovery(n *node) {
-	w.onlyCopy = n.ID
+	w.authoritative = n.ID
 	w.noteVoters(n)
 }
 
@@ -328,7 +328,7 @@ func (w *world) noteCrash(n *node) {
 	w.intact = slices.DeleteFunc(slices.Clone(w.intact), func(id transport.NodeID) bool {
 		return id.Name() == n.ID.Name()
 	})
-	if w.voters-len(w.intact) >= quorum.Majority(w.voters) || n.ID == w.onlyCopy {
+	if w.voters-len(w.intact) >= quorum.Majority(w.voters) || n.ID == w.authoritative {
 		w.acknowledged = 0
 	}
 }

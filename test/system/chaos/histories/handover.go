@@ -248,7 +248,7 @@ func (h *handovers) crash(n *node) {
 }
 
 func openSessions(c *imdgo.Cache) (*imdgo.PartitionedMap[string, call.Value], error) {
-	return imdgo.OpenPartitionedMap[string, call.Value](c, "sessions", imdgo.OnlyCopy())
+	return imdgo.OpenPartitionedMap[string, call.Value](c, "sessions", imdgo.Authoritative())
 }
 
 // fill writes the first entries, and waits until the partitions have all their replicas.
