@@ -264,15 +264,15 @@ func TestRecordingRewritesOnlyItsOwnResults(t *testing.T) {
 	r := &report.Report{Versions: map[string]string{"github.com/inelpandzic/imdgo": "new-commit"}}
 	for _, rec := range recordings {
 		t.Run(rec.flag, func(t *testing.T) {
-			before := workOnCopies(t, benchReadme)
+			before := workOnCopies(t, benchReadme, benchResults)
 			if err := writeFile(rec.jsonPath, r.JSON); err != nil {
 				t.Fatal(err)
 			}
 			redrawRecording(t, rec)
 			for path, old := range before {
 				text := readFile(t, path)
-				if strings.Count(text, "new-commit") != 2 {
-					t.Errorf("%s must name the new commit below the summary, and among the versions:\n%s", path, text)
+				if strings.Count(text, "new-commit") != 1 {
+					t.Errorf("%s must name the new commit once:\n%s", path, text)
 				}
 				if rec.block.Replace(text, "") != rec.block.Replace(old, "") {
 					t.Errorf("%s has changed outside the block:\n%s", path, text)
@@ -286,7 +286,7 @@ func TestRecordingRewritesOnlyItsOwnResults(t *testing.T) {
 func TestDocumentsShowTheCommittedNumbers(t *testing.T) {
 	for _, rec := range recordings {
 		t.Run(rec.flag, func(t *testing.T) {
-			paths := []string{rec.jsonPath, benchReadme}
+			paths := []string{rec.jsonPath, benchReadme, benchResults}
 			if rec.svgPath != "" {
 				paths = append(paths, rec.svgPath)
 			}

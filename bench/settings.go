@@ -26,6 +26,7 @@ type settings struct {
 	inputPath    string     // path of a JSON report to render instead of measuring
 	jsonPath     string     // output path of the JSON report
 	markdownPath string     // output path of the full tables
+	summaryPath  string     // output path of the summary of a recording
 	svgPath      string     // output path of the chart
 	steps        []settings // the runs of a recording; nil for a single run
 
@@ -63,7 +64,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 		"too noisy to quote")
 	var selected []recording
 	for _, r := range recordings {
-		help := "measure " + r.subject + ", and write the results to README.md; with -quick, only print them"
+		help := "measure " + r.subject + ", and write the results to the documents; with -quick, only print them"
 		flags.BoolFunc(r.flag, help, func(string) error {
 			selected = append(selected, r)
 			return nil
