@@ -7,6 +7,12 @@
 //
 // The metric names are the same as in Prometheus. They are described in docs/monitoring.md in the
 // imdgo repository.
+//
+// This module requires imdgo v1.0.0. Until 1.0 is tagged, replace that version by the main branch, and drop the
+// replacement afterwards:
+//
+//	go mod edit -replace github.com/inelpandzic/imdgo=github.com/inelpandzic/imdgo@main
+//	go get github.com/inelpandzic/imdgo/contrib/otel@main
 package otel
 
 import (

@@ -8,6 +8,12 @@
 // The metrics are described in docs/monitoring.md in the imdgo repository. Applications without a
 // registry do not need this module: [github.com/inelpandzic/imdgo/admin] serves the same metrics at
 // /metrics.
+//
+// This module requires imdgo v1.0.0. Until 1.0 is tagged, replace that version by the main branch, and drop the
+// replacement afterwards:
+//
+//	go mod edit -replace github.com/inelpandzic/imdgo=github.com/inelpandzic/imdgo@main
+//	go get github.com/inelpandzic/imdgo/contrib/prometheus@main
 package prometheus
 
 import (
