@@ -66,3 +66,5 @@ jobs:
           check-latest: true
       - run: go run ./cmd/imdgo demo
       - run: go test ./...
+        env:
+          GOFLAGS: -timeout=30m # as in the Makefile
