@@ -5,7 +5,7 @@ package value_test
 import (
 	"encoding/json/jsontext"
 	"testing"
-	"uuid"
+	stduuid "uuid"
 )
 
 // status has only the method of encoding/json/v2.
@@ -17,17 +17,17 @@ func TestEncodeRejectsTypesOfGo127InAnAny(t *testing.T) {
 	const reason = ": the value would return without its marshaling methods"
 	rejectInAnyField[status](t, reason)
 	rejectInAnyField[jsontext.Value](t, reason)
-	rejectInAnyField[uuid.UUID](t, reason)
+	rejectInAnyField[stduuid.UUID](t, reason)
 }
 
 func TestTypesOfGo127RoundTrip(t *testing.T) {
 	type order struct {
-		ID     uuid.UUID
-		Payer  *uuid.UUID
+		ID     stduuid.UUID
+		Payer  *stduuid.UUID
 		Status status
-		Lines  map[uuid.UUID]jsontext.Value
+		Lines  map[stduuid.UUID]jsontext.Value
 	}
-	id := uuid.NewV7()
-	checkRoundTrip(t, order{}, order{id, &id, 2, map[uuid.UUID]jsontext.Value{id: jsontext.Value(`{}`)}})
-	roundTripKey(t, id, uuid.UUID{})
+	id := stduuid.NewV7()
+	checkRoundTrip(t, order{}, order{id, &id, 2, map[stduuid.UUID]jsontext.Value{id: jsontext.Value(`{}`)}})
+	roundTripKey(t, id, stduuid.UUID{})
 }
