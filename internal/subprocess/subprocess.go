@@ -3,6 +3,7 @@
 package subprocess
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"time"
 )
 
 // Command returns a command that runs the current executable, with env added to the environment. The child
@@ -42,17 +44,30 @@ func FreeAddrs(n int) ([]string, error) {
 		if used {
 			continue
 		}
-		listener, err := net.Listen("tcp", addr)
-		if err != nil {
+		if err := checkFree(addr); err != nil {
 			lastErr = err
 			continue
-		}
-		if err := listener.Close(); err != nil {
-			return nil, err
 		}
 		addrs = append(addrs, addr)
 	}
 	return addrs, nil
+}
+
+// checkFree returns an error if a listener could not bind addr.
+func checkFree(addr string) error {
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		return err
+	}
+	if err := listener.Close(); err != nil {
+		return err
+	}
+	// A child that was forked meanwhile keeps the listener open until its exec.
+	conn, err := net.DialTimeout("tcp", addr, time.Second)
+	if err == nil {
+		return errors.Join(fmt.Errorf("%s still accepts connections", addr), conn.Close())
+	}
+	return nil
 }
 
 // Output collects a child's output. It is safe for concurrent use.
