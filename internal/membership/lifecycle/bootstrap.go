@@ -32,6 +32,7 @@ type search struct {
 	survivor        string    // a member of a viable cluster, if the last poll showed one
 	survivorSeen    time.Time // when a poll last showed one
 	restartingSince time.Time // since when polls show a node Restarting; zero if the last one did not
+	lastUnlisted    time.Time // when a poll last showed that no seed leads to this node
 }
 
 // attempt is this node's attempt to start a cluster, by bootstrap or by recovery.
@@ -59,6 +60,9 @@ func (m *Machine) stepDiscovering(e Event) {
 		}
 	case Polled:
 		m.inSeeds = e.FoundSelf
+		if !m.inSeeds {
+			m.search.lastUnlisted = m.now
+		}
 		s := m.survey(&e)
 		if r, ok := s.find(s.followsOtherLeader); ok {
 			// If this node's predecessor led a pair, there will be no next leader to admit it.
@@ -165,7 +169,7 @@ func (m *Machine) considerBootstrap(s *survey) {
 	}
 	candidates := s.peers(m.isCandidate)
 	m.trackSurvivor(s)
-	mayMissCluster := m.search.survivorMayRecover(m.now) || m.mayBeBlocked(s)
+	mayMissCluster := m.search.survivorMayRecover(m.now) || m.mayBeBlocked(s) || m.isNewlyListed()
 	hasQuorum := m.seeds().hasQuorum(candidates, candidates) && m.seeds().isListedMajority(candidates, s.Listing)
 	m.search.ready = hasQuorum && !mayMissCluster
 	defers := slices.ContainsFunc(candidates, func(r Peer) bool {
@@ -184,6 +188,12 @@ func (m *Machine) considerBootstrap(s *survey) {
 func (m *Machine) mayBeBlocked(s *survey) bool {
 	refuses := func(addr string) bool { return s.at(addr).Outcome == Refused }
 	return m.cfg.Elastic && m.search.isEarly && slices.ContainsFunc(s.Seeds, refuses)
+}
+
+// isNewlyListed reports whether the seeds have led to this node for less than contactTimeout. Until they did, a cluster
+// had no way to make contact, however long the node had waited.
+func (m *Machine) isNewlyListed() bool {
+	return m.cfg.awaitContact && m.since(m.search.lastUnlisted) < contactTimeout
 }
 
 // survivorMayRecover reports whether a member of a viable cluster responds, or may be between two incarnations. A

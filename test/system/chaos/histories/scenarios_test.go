@@ -80,6 +80,25 @@ func TestStaleNamesLeadBackToAnExtraProcess(t *testing.T) {
 	})
 }
 
+// The only seed restarts at a new address, and DNS is stale for longer than a new node awaits contact. x holds the
+// entries, but can reach the seed only once DNS has recovered.
+func TestOnlySeedRestartsBehindAStaleRecord(t *testing.T) {
+	play(t, func(p *planner) {
+		s := &service{firstName: 'a', discovery: bySRV, minInstances: 1, addrsChange: true}
+		seeds := p.addSeeds(s, 1)
+		a, x := seeds[0], s.addExtra()
+		p.startAt(a, 1, seeds)
+		p.startAt(x, 2, seeds)
+		p.wait(settleTime)
+		p.freezeDNS()
+		p.kill(a)
+		p.startAt(a, 3, seeds)
+		p.wait(4 * time.Second)
+		p.add("DNS recovers", p.world.repairDNS)
+		p.wait(settleTime)
+	})
+}
+
 // The data directory of x belongs to its IP address, and that of a to its host name. Both restart at new addresses.
 func TestProcessesWithDataDirectoriesChangeAddresses(t *testing.T) {
 	play(t, func(p *planner) {
