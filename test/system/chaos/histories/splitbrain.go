@@ -181,7 +181,7 @@ func (s *service) judgeSplit(evidence split) string {
 	nodes := s.membersOf(slices.Concat(a, b))
 	faults := s.separators()
 	hasFalseSeed := slices.ContainsFunc(slices.Concat(a, b), func(f *formation) bool { return f.falseSeed })
-	if hasFalseSeed {
+	if hasFalseSeed || s.recoveredAlone(evidence) {
 		faults |= unresolved
 	}
 	cause := cmp.Or(s.formedApart(a, b, nodes, faults), s.formedApart(b, a, nodes, faults))
@@ -196,6 +196,20 @@ func (s *service) judgeSplit(evidence split) string {
 		return "the older cluster had enough voters to rule out another"
 	}
 	return ""
+}
+
+// recoveredAlone reports whether the older of two clusters comes from a call of Recover, and still had only one
+// voter when other pods bootstrapped the newer. Their quorum then needs none of its members, so DNS can hide it from
+// them. The caller holds mu.
+func (s *service) recoveredAlone(evidence split) bool {
+	older := s.formations[evidence.clusters[0]]
+	newer := s.formations[evidence.clusters[1]]
+	if newer.at < older.at {
+		older, newer = newer, older
+	}
+	wasForced := older.previous != "" && slices.ContainsFunc(s.voterDrops, span{older.at, older.at}.overlaps)
+	_, voters := s.votersIn(older.cluster, span{older.at, newer.at})
+	return s.discovery == byDNS && wasForced && voters == 1 && newer.previous == ""
 }
 
 // lineage returns the formation of a cluster, followed by those of the clusters that it was recovered from. The caller
