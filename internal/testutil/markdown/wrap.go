@@ -1,5 +1,4 @@
-// Package markdown wraps the prose of the project's documents, for the programs that generate them and for the
-// test that checks them.
+// Package markdown wraps the prose of the project's documents, and checks the numbers that they quote.
 package markdown
 
 import (

@@ -1,0 +1,28 @@
+package markdown
+
+import (
+	"fmt"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// QuotesIn returns a function that checks that a document contains a phrase, however its lines are wrapped.
+func QuotesIn(t *testing.T, path string) func(format string, args ...any) {
+	t.Helper()
+	document, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := strings.Join(strings.Fields(string(document)), " ")
+	return func(format string, args ...any) {
+		t.Helper()
+		phrase := fmt.Sprintf(format, args...)
+		// A number at either end must not match a part of a longer one.
+		whole := regexp.MustCompile(" " + regexp.QuoteMeta(phrase) + `[.,]?[ (]`)
+		if !whole.MatchString(text) {
+			t.Errorf("%s does not say %q", path, phrase)
+		}
+	}
+}
