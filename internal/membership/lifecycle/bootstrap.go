@@ -32,7 +32,8 @@ type search struct {
 	survivor        string    // a member of a viable cluster, if the last poll showed one
 	survivorSeen    time.Time // when a poll last showed one
 	restartingSince time.Time // since when polls show a node Restarting; zero if the last one did not
-	lastUnlisted    time.Time // when a poll last showed that no seed leads to this node
+	wasUnlisted     bool      // a poll showed that no seed leads to this node
+	listedAt        time.Time // when a later poll first showed that one does
 }
 
 // attempt is this node's attempt to start a cluster, by bootstrap or by recovery.
@@ -61,7 +62,9 @@ func (m *Machine) stepDiscovering(e Event) {
 	case Polled:
 		m.inSeeds = e.FoundSelf
 		if !m.inSeeds {
-			m.search.lastUnlisted = m.now
+			m.search.wasUnlisted = true
+		} else if m.search.wasUnlisted {
+			startTimer(&m.search.listedAt, m.now)
 		}
 		s := m.survey(&e)
 		if r, ok := s.find(s.followsOtherLeader); ok {
@@ -193,7 +196,7 @@ func (m *Machine) mayBeBlocked(s *survey) bool {
 // isNewlyListed reports whether the seeds have led to this node for less than contactTimeout. Until they did, a cluster
 // had no way to make contact, however long the node had waited.
 func (m *Machine) isNewlyListed() bool {
-	return m.cfg.awaitContact && m.since(m.search.lastUnlisted) < contactTimeout
+	return m.cfg.awaitContact && m.since(m.search.listedAt) < contactTimeout
 }
 
 // survivorMayRecover reports whether a member of a viable cluster responds, or may be between two incarnations. A
