@@ -22,6 +22,10 @@ func (n *node) recoverAlone() {
 	}
 	openSpan(&n.voterDrops, n.start)
 	defer closeSpan(n.voterDrops, n.start)
+	now := time.Since(n.start)
+	n.mu.Lock()
+	n.recoverCalls = append(n.recoverCalls, span{now, now + commandTimeout})
+	n.mu.Unlock()
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	n.closing.Go(func() {
 		defer cancel()

@@ -139,6 +139,7 @@ type node struct {
 	numCopies    int          // how often its data directory was replaced with a copy
 	cache        *imdgo.Cache // nil while the node is not running
 	caller       *call.Caller
+	recoverCalls []span // when an operator's call of Recover may have been running
 }
 
 // hasStaticIPs reports whether the nodes' data directories belong to IP addresses, which therefore never change hands.

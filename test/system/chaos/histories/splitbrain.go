@@ -24,6 +24,7 @@ type formation struct {
 	coordinator  *node
 	participants []*node          // the nodes that took part in a bootstrap
 	visible      []*node          // the nodes that the coordinator could discover and reach throughout its attempt
+	visibleToAny []*node          // the same for any participant
 	ids          map[*node]string // the ID that each node had at the time
 	falseSeed    bool             // an extra process took part under the name of a seed, whose DNS record was stale
 }
@@ -48,10 +49,18 @@ func (n *node) recordFormation(cluster, previous string, ids []string) {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	f.visible = n.visible(f.at)
+	f.recordVisible()
 	n.formations[f.cluster] = f
 	if previous == "" {
 		n.checkBootstrap(f, ids)
+	}
+}
+
+// recordVisible records which nodes could be seen during the formation. The caller holds mu.
+func (f *formation) recordVisible() {
+	f.visible = f.coordinator.visible(f.at)
+	for _, n := range f.participants {
+		f.visibleToAny = append(f.visibleToAny, n.visible(f.at)...)
 	}
 }
 
@@ -181,7 +190,7 @@ func (s *service) judgeSplit(evidence split) string {
 	nodes := s.membersOf(slices.Concat(a, b))
 	faults := s.separators()
 	hasFalseSeed := slices.ContainsFunc(slices.Concat(a, b), func(f *formation) bool { return f.falseSeed })
-	if hasFalseSeed || s.recoveredAlone(evidence) {
+	if hasFalseSeed || s.missedRecoveredPod(evidence) {
 		faults |= unresolved
 	}
 	cause := cmp.Or(s.formedApart(a, b, nodes, faults), s.formedApart(b, a, nodes, faults))
@@ -198,18 +207,19 @@ func (s *service) judgeSplit(evidence split) string {
 	return ""
 }
 
-// recoveredAlone reports whether the older of two clusters comes from a call of Recover, and still had only one
-// voter when other pods bootstrapped the newer. Their quorum then needs none of its members, so DNS can hide it from
-// them. The caller holds mu.
-func (s *service) recoveredAlone(evidence split) bool {
+// missedRecoveredPod reports whether an operator recovered the older cluster on one pod, which was still its only voter
+// when other pods bootstrapped without seeing it. The two quorums then need not intersect. The caller holds mu.
+func (s *service) missedRecoveredPod(evidence split) bool {
 	older := s.formations[evidence.clusters[0]]
 	newer := s.formations[evidence.clusters[1]]
 	if newer.at < older.at {
 		older, newer = newer, older
 	}
-	wasForced := older.previous != "" && slices.ContainsFunc(s.voterDrops, span{older.at, older.at}.overlaps)
+	pod := older.coordinator
+	wasForced := older.previous != "" && slices.ContainsFunc(pod.recoverCalls, span{older.at, older.at}.overlaps)
 	_, voters := s.votersIn(older.cluster, span{older.at, newer.at})
-	return s.discovery == byDNS && wasForced && voters == 1 && newer.previous == ""
+	wasMissed := newer.previous == "" && !slices.Contains(newer.visibleToAny, pod)
+	return s.discovery == byDNS && wasForced && voters == 1 && wasMissed
 }
 
 // lineage returns the formation of a cluster, followed by those of the clusters that it was recovered from. The caller
