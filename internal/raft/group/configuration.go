@@ -86,7 +86,7 @@ const resendInterval = 100 * time.Millisecond
 
 // maxLearnerLag is how many log entries a non-voter may lag and still count as ready for the next epoch.
 // When the leader seals the epoch, it waits for the non-voter to receive the remaining entries; see
-// awaitReplication.
+// [Leadership.finishLog].
 const maxLearnerLag = 8
 
 // AddLearner adds node as a non-voter, so that it receives a snapshot and the log. The caller must repeat

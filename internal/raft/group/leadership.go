@@ -52,9 +52,9 @@ type Leadership struct {
 
 // A logGate can block appends to the leader's log. Every request that would append an entry passes through
 // it. A leadership transfer closes the gate, because the target can win the election only if its log is
-// complete.
+// complete. So does the end of an epoch, for the voters of the next.
 type logGate struct {
-	closed   atomic.Bool   // a leadership transfer is in progress
+	closed   atomic.Bool   // a leadership transfer is in progress, or the epoch is being sealed
 	inFlight atomic.Int32  // number of requests that are waiting for Raft
 	requests atomic.Uint64 // total number of requests, including rejected ones
 }
@@ -69,6 +69,24 @@ func (l *Leadership) submit(request func() raft.Future) error {
 		return raft.ErrLeadershipTransferInProgress
 	}
 	return request().Error()
+}
+
+// hasWholeLog reports whether member has acknowledged the whole log. The gate must be closed. Raft's last index omits
+// an entry that is still being written to disk, so the requests in flight must complete first.
+func (l *Leadership) hasWholeLog(member transport.NodeID) bool {
+	return l.gate.inFlight.Load() == 0 && l.replica.MatchIndex(member) >= l.replica.raft.LastIndex()
+}
+
+// finishLog rejects all further appends. It then waits until the given followers have the whole log, this node no
+// longer leads, or ctx is done.
+func (l *Leadership) finishLog(ctx context.Context, followers []transport.NodeID) {
+	r := l.replica
+	l.gate.closed.Store(true)
+	for _, id := range followers {
+		if id != r.ID() {
+			r.changed.Await(ctx, func() bool { return !r.IsLeader() || l.hasWholeLog(id) })
+		}
+	}
 }
 
 // triggerReplication appends a barrier in the background, which makes Raft replicate immediately. That is needed when a
@@ -179,9 +197,7 @@ func (l *Leadership) transfer(term uint64, to transport.NodeID) error {
 	if !first {
 		return ErrTransferAttempted
 	}
-	err := l.awaitStep(r.life.ctx, term, transferFlushTimeout, func() bool {
-		return l.gate.inFlight.Load() == 0 && r.MatchIndex(to) >= r.raft.LastIndex()
-	})
+	err := l.awaitStep(r.life.ctx, term, transferFlushTimeout, func() bool { return l.hasWholeLog(to) })
 	if err != nil {
 		return fmt.Errorf("replicating the last entries to %s: %w", to, err)
 	}

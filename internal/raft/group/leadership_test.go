@@ -25,9 +25,10 @@ import (
 // fakeVoter grants every vote and acknowledges every entry. It never campaigns.
 type fakeVoter struct {
 	ID           transport.NodeID
-	appendDelay  atomic.Int64 // in nanoseconds; heartbeats are not delayed
-	nominations  atomic.Int32 // TimeoutNow requests
-	placeholders atomic.Int32 // entries without a term
+	appendDelay  atomic.Int64  // in nanoseconds; heartbeats are not delayed
+	nominations  atomic.Int32  // TimeoutNow requests
+	placeholders atomic.Int32  // entries without a term
+	lastIndex    atomic.Uint64 // of the acknowledged entries
 	rpc          *raftrpc.Transport
 }
 
@@ -47,6 +48,9 @@ func (v *fakeVoter) handle(ctx context.Context, rpc raft.RPC) {
 		for start := time.Now(); len(req.Entries) > 0 && ctx.Err() == nil &&
 			time.Since(start) < time.Duration(v.appendDelay.Load()); {
 			wait.Sleep(ctx, 10*time.Millisecond)
+		}
+		for _, e := range req.Entries {
+			v.lastIndex.Store(e.Index)
 		}
 		rpc.Respond(&raft.AppendEntriesResponse{Term: req.Term, Success: true}, nil)
 	}

@@ -111,16 +111,6 @@ func (r *Replica) confirmTerm(ctx context.Context, term uint64) bool {
 	return r.rpc.ConfirmLeadership(ctx, others, term, needed)
 }
 
-// awaitReplication waits until the given followers have acknowledged the whole log, this node no longer leads, or ctx
-// is done.
-func (r *Replica) awaitReplication(ctx context.Context, followers []transport.NodeID) {
-	for _, id := range followers {
-		if id != r.ID() {
-			r.changed.Await(ctx, func() bool { return !r.IsLeader() || r.MatchIndex(id) >= r.raft.LastIndex() })
-		}
-	}
-}
-
 // Bootstrap writes a new cluster's initial configuration to the local log.
 func (r *Replica) Bootstrap(servers Servers) error {
 	return r.raft.BootstrapCluster(raft.Configuration{Servers: servers}).Error()
