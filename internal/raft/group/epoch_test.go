@@ -26,13 +26,19 @@ func (l slowLog) StoreLogs(entries []*raft.Log) error {
 	return l.logStore.StoreLogs(entries)
 }
 
-// sealDuringAppend seals the epoch while Raft is handling an append, and returns the last index of the sealed log.
+// sealDuringAppend seals the epoch while Raft handles one append and another waits. Each is followed by a further
+// attempt. It returns the last index of the sealed log.
 func (l *testLeader) sealDuringAppend(followers ...transport.NodeID) uint64 {
 	l.t.Helper()
 	var appending sync.WaitGroup
 	defer appending.Wait()
-	appending.Go(func() { _ = l.commit() }) // the entry is in the log even if this fails
-	synctest.Wait()
+	for range 2 {
+		appending.Go(func() {
+			_ = l.commit() // the sealed log shows the outcomes
+			_ = l.commit()
+		})
+		synctest.Wait()
+	}
 	epochs := Epochs{group: l.group}
 	defer epochs.Discard()
 	report, err := epochs.Seal(followers)
@@ -50,7 +56,11 @@ func TestSealReplicatesTheEntryThatIsBeingStored(t *testing.T) {
 			l.log.logStore = slowLog{l.log.logStore, delay, &l.group.Disk}
 			l.mustCommit()
 			l.b.appendDelay.Store(int64(10 * time.Millisecond))
+			want := l.raft.LastIndex() + 2
 			last := l.sealDuringAppend(l.b.ID)
+			if last != want {
+				t.Errorf("with disk writes of %v, the sealed log ends at %d, want %d", delay, last, want)
+			}
 			if got := l.b.lastIndex.Load(); got != last {
 				t.Errorf("with disk writes of %v, the follower has the log up to %d, want %d", delay, got, last)
 			}
