@@ -1,4 +1,5 @@
-// Package markdown wraps the prose of the project's documents, and checks the numbers that they quote.
+// Package markdown wraps the prose of the project's documents, for the programs that generate them and for the
+// test that checks them.
 package markdown
 
 import (

@@ -1,4 +1,5 @@
-package markdown
+// Package quotes checks the numbers that the documents quote in prose.
+package quotes
 
 import (
 	"fmt"
@@ -8,8 +9,8 @@ import (
 	"testing"
 )
 
-// QuotesIn returns a function that checks that a document contains a phrase, however its lines are wrapped.
-func QuotesIn(t *testing.T, path string) func(format string, args ...any) {
+// In returns a function that checks that a document contains a phrase, however its lines are wrapped.
+func In(t *testing.T, path string) func(format string, args ...any) {
 	t.Helper()
 	document, err := os.ReadFile(path)
 	if err != nil {
