@@ -6,7 +6,13 @@ import (
 
 	"github.com/inelpandzic/imdgo/bench/internal/node"
 	"github.com/inelpandzic/imdgo/bench/internal/system"
+	"github.com/inelpandzic/imdgo/internal/testutil/quotes"
 )
+
+func TestReadmeQuotesTheSizeOfTheRollout(t *testing.T) {
+	want := quotes.In(t, "../../../README.md")
+	want("a rolling restart of %s instances", quotes.Spell(incidentInstances))
+}
 
 func TestFailoverTime(t *testing.T) {
 	writes := []node.Span{{Start: 90, End: 99}, {Start: 99, End: 101}, {Start: 102, End: 900}, {Start: 101, End: 901}}

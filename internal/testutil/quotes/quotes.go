@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 )
@@ -26,4 +27,13 @@ func In(t *testing.T, path string) func(format string, args ...any) {
 			t.Errorf("%s does not say %q", path, phrase)
 		}
 	}
+}
+
+// Spell returns n as prose writes it: as a word from zero to ten, and otherwise in digits.
+func Spell(n int) string {
+	words := []string{"zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten"}
+	if n < 0 || n >= len(words) {
+		return strconv.Itoa(n)
+	}
+	return words[n]
 }
