@@ -19,9 +19,9 @@ func TestReadmeQuotesTheDefaults(t *testing.T) {
 	want := quotes.In(t, filepath.Join(root, "README.md"))
 	inWords := map[time.Duration]string{time.Second: "a second", time.Minute: "a minute"}
 	want("reloads the value within %s", inWords[fsm.StalenessBound])
-	want("wait up to %s for all instances", inWords[invalidation.MaxWait])
+	want("the old value, but for at most %s", inWords[invalidation.MaxWait])
 	want("TCP port %s", discovery.DefaultPort)
-	want("by default in %d MiB", config.Default().MaxValue>>20)
+	want("default size limit is %d MiB", config.Default().MaxValue>>20)
 	want("Up to %s instances vote", quotes.Spell(config.Default().Membership.MaxVoters))
 
 	goMod, err := os.ReadFile(filepath.Join(root, "go.mod"))
