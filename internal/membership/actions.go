@@ -113,18 +113,28 @@ func (d *driver) polled(ctx context.Context, seeds []string, p pollResult) lifec
 }
 
 // listing returns the value of [lifecycle.Polled.Listing].
+//
+// An address that was silent stays listed for one more poll, because the network may change during a poll. Scenario: a
+// firewall rejects the connections to running pods, and drops those to exited ones. It is lifted during a poll, which
+// then ends with refusals from all of them. This node would count only itself, and start a second cluster.
 func (d *driver) listing(p pollResult) quorum.Listing {
+	wasSilent := d.silent
+	d.silent = make(map[string]bool)
 	l := make(quorum.Listing)
 	for _, addr := range d.listedAddresses() {
 		err := p.errors[addr]
+		outcome := failedResponse(addr, err).Outcome
+		d.silent[addr] = err != nil && outcome == lifecycle.Silent
 		taken := new(rpc.TakenError)
-		switch outcome := failedResponse(addr, err).Outcome; {
+		switch {
 		case addr == d.metadata.Name || errors.Is(err, rpc.ErrSelf):
 			l[addr] = d.metadata.Name
 		case errors.As(err, &taken):
 			l[addr] = taken.Found
 		case outcome != lifecycle.Foreign && outcome != lifecycle.Refused:
 			l[addr] = p.responses[addr].Name
+		case wasSilent[addr]:
+			l[addr] = ""
 		}
 	}
 	return l

@@ -71,6 +71,8 @@ type driver struct {
 	warnedNoDataDir string    // the members that queryLeader last warned about
 	warnedSearch    time.Time // when reportSearch last warned
 	rejections      int       // the number of permanent rejections since the last granted join
+
+	silent map[string]bool // the listed addresses that were silent in the last poll; see listing
 }
 
 // run performs rounds until ctx is done or the incarnation must stop. It returns nil once d.recovery is set. wake

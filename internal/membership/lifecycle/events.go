@@ -77,6 +77,7 @@ type (
 		Voters    []VoterHealth // set by PollMembers
 		// Listing holds the addresses of elastic seeds: those that DNS returned within ListingWindow, or a static list.
 		// It omits those that are Foreign or Refused: no node of this deployment runs there, and none may ever start.
+		// The driver keeps such an address for one more poll if it was Silent in the last.
 		Listing quorum.Listing
 	}
 	// SeedsChecked is the result of [CheckSeeds].

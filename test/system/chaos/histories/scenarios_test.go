@@ -126,3 +126,45 @@ func TestDataDirectoriesAtStaticIPs(t *testing.T) {
 		p.startAt(seeds[0], 1, seeds)
 	})
 }
+
+// DNS still lists b and c, which have exited. A firewall drops the connections of d to them, and rejects those to a. If
+// it is lifted during a poll, all three have refused by the end of that poll, although they never did so together.
+func TestFirewallIsLiftedDuringAPoll(t *testing.T) {
+	// Polls start at random times, and fill most of each second, so some of these delays end within one.
+	for delay := time.Duration(0); delay < time.Second; delay += 250 * time.Millisecond {
+		t.Run(delay.String(), func(t *testing.T) {
+			play(t, func(p *planner) {
+				s := &service{firstName: 'a', discovery: byDNS, minInstances: 1, addrsChange: true}
+				pods := p.addSeeds(s, 4)
+				a, b, c, d := pods[0], pods[1], pods[2], pods[3]
+				s.seeds = []*node{a, d} // the final repair starts no others
+				p.startAt(b, 2, nil)
+				p.startAt(c, 3, nil)
+				p.kill(b, c)
+				p.startAt(a, 1, nil)
+				p.wait(settleTime)
+				p.wantOneFormation(s)
+				p.add("d starts behind a firewall", func() {
+					d.rejectConnections()
+					d.run(nil, ip(4))
+				})
+				p.wait(settleTime + delay)
+				p.add("the firewall is lifted", p.world.heal)
+				p.wait(settleTime)
+				p.wantOneFormation(s)
+			})
+		})
+	}
+}
+
+// wantOneFormation checks that exactly one cluster has formed so far, even if the guarantees would allow a second.
+func (p *planner) wantOneFormation(s *service) {
+	p.add("the clusters are counted", func() {
+		s.mu.Lock()
+		got := len(s.formations)
+		s.mu.Unlock()
+		if got != 1 {
+			s.fail("%d clusters have formed, want 1", got)
+		}
+	})
+}
