@@ -9,9 +9,15 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/quotes"
 )
 
-func TestReadmeQuotesTheSizeOfTheRollout(t *testing.T) {
+func TestDocumentsQuoteTheIncidents(t *testing.T) {
 	want := quotes.In(t, "../../../README.md")
 	want("a rolling restart of %s instances", quotes.Spell(incidentInstances))
+	want("one instance every %g s", rolloutInterval.Seconds())
+	want("a crash loop in one of %s instances", quotes.Spell(incidentInstances))
+
+	want = quotes.In(t, "../../../docs/comparison.md")
+	want("Over %g minutes, a crash loop in one of %s instances", incidentLength.Minutes(),
+		quotes.Spell(incidentInstances))
 }
 
 func TestFailoverTime(t *testing.T) {
