@@ -33,7 +33,13 @@ func Example() {
 	}
 
 	database := map[string]int{"tea": 3}
-	queryPrice := func(_ context.Context, item string) (int, error) { return database[item], nil }
+	queryPrice := func(_ context.Context, item string) (int, error) {
+		price, found := database[item]
+		if !found {
+			return 0, imdgo.ErrNotFound // any other error would count as an outage
+		}
+		return price, nil
+	}
 	updatePrice := func(_ context.Context, item string, price int) error {
 		database[item] = price // give a real query a timeout
 		return nil

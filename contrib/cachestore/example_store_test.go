@@ -173,7 +173,7 @@ func ExampleStore_GetOrLoad() {
 
 	query := func(_ context.Context, key string) ([]byte, error) {
 		fmt.Println("querying", key)
-		return []byte("Ada"), nil
+		return []byte("Ada"), nil // or for a missing row, imdgo.ErrNotFound
 	}
 	for range 2 {
 		data, err := store.GetOrLoad(context.Background(), "user/1", time.Hour, query)
