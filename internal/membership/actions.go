@@ -62,7 +62,7 @@ func (d *driver) bootstrap(c lifecycle.Configuration) error {
 
 // reportSearch records why this node is in no cluster, and warns if that lasts.
 func (d *driver) reportSearch(a lifecycle.Searching) {
-	d.searchStatus.Store(&a.Text)
+	d.search.Store(&a)
 	if !a.Overdue || time.Since(d.warnedSearch) < searchWarningInterval {
 		return
 	}
@@ -71,7 +71,19 @@ func (d *driver) reportSearch(a lifecycle.Searching) {
 	if err := d.cfg.Seeds.Unresolved(); err != nil {
 		attrs = append(attrs, "error", err)
 	}
-	d.cfg.Log.Warn("found no cluster yet: "+a.Text, attrs...)
+	d.cfg.Log.Warn("found no cluster yet: "+d.searchStatus(), attrs...)
+}
+
+// searchStatus implements [Member.SearchStatus]. A node that another has rejected gets no advice, because starting more
+// nodes would not help it.
+func (d *driver) searchStatus() string {
+	search := load(d.search.Load())
+	obstacle := load(d.cfg.Process.obstacle.Load())
+	isRejected := isRejection(obstacle.err) || load(d.rejection.Load()) != ""
+	if search.Advice == "" || isRejected {
+		return search.Text
+	}
+	return search.Text + "; " + search.Advice
 }
 
 // pollSeeds polls the seeds and the addresses in also. It returns the seeds' addresses too.

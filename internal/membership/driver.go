@@ -64,8 +64,9 @@ type driver struct {
 	// joinedAt is when this incarnation last requested to join, or nil.
 	joinedAt atomic.Pointer[time.Time]
 
-	searchStatus, rejection atomic.Pointer[string] // see [Member.SearchStatus] and [Member.Rejection]
-	lostQuorum              atomic.Pointer[LostQuorum]
+	search     atomic.Pointer[lifecycle.Searching] // see [Member.SearchStatus]
+	rejection  atomic.Pointer[string]              // see [Member.Rejection]
+	lostQuorum atomic.Pointer[LostQuorum]
 
 	recovery        *Recovery // set once the machine has decided to recover
 	warnedNoDataDir string    // the members that queryLeader last warned about

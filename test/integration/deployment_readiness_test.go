@@ -184,6 +184,7 @@ func TestLastPodStaysReadableWithoutACluster(t *testing.T) {
 		}
 		wantFasterThan(t, 0, func() { wantResults(t, get(), "2 <nil>", get(), "2 <nil>") })
 		wantNotReady(t, a.Node(pod(1)), "bootstrapping requires 2 seeds")
+		wantNotReady(t, a.Node(pod(1)), "; start any missing nodes")
 
 		a.dns.set("shop", pod(1), pod(4))
 		a.Start(pod(4))

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"fmt"
 	"log/slog"
 	"strings"
 	"testing"
@@ -53,8 +54,9 @@ func TestNodesWithoutCommonSecretReportReason(t *testing.T) {
 						}
 					}
 				}
-				if err := waitReady(c, time.Second, "n3"); err == nil || !strings.Contains(err.Error(), test.reason) {
-					t.Errorf("WaitReady returns %v, want the reason %q", err, test.reason)
+				text := fmt.Sprint(waitReady(c, time.Second, "n3"))
+				if !strings.Contains(text, test.reason) || strings.Contains(text, "start any missing nodes") {
+					t.Errorf("WaitReady returns %s, want the reason %q, and no advice to start nodes", text, test.reason)
 				}
 				c.Kill("n3")
 				c.Start("n3", onlyOld)

@@ -111,7 +111,8 @@ type (
 	// Searching explains why the node is in no cluster yet.
 	Searching struct {
 		Text    string
-		Overdue bool // it has found no cluster for so long that an operator should know
+		Advice  string // what an operator should do, unless another node has rejected this one; may be empty
+		Overdue bool   // it has found no cluster for so long that an operator should know
 	}
 	// Warn reports a condition that may need an operator. It is repeated while the condition lasts.
 	Warn struct{ Event, Text string }

@@ -112,9 +112,9 @@ func (m *Machine) reportSearch(s *survey) {
 		return
 	}
 	if m.search.survivor == "" {
-		text := m.describeSearch(s) + "; start any missing nodes, or check WithMembers and WithMinInstances"
+		const advice = "start any missing nodes, or check WithMembers and WithMinInstances"
 		isHealing := m.since(m.search.survivorSeen) < warningDelay
-		m.emit(Searching{Text: text, Overdue: isOverdue && !isHealing})
+		m.emit(Searching{Text: m.describeSearch(s), Advice: advice, Overdue: isOverdue && !isHealing})
 		return
 	}
 	text := fmt.Sprintf("waiting for the cluster of %s to elect a leader or to recover: see that node's log",

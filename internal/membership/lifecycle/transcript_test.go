@@ -274,7 +274,7 @@ func (s *script) record(n *node, event any) {
 	case Warn:
 		s.print(n, "warns: "+e.Event)
 	case Searching:
-		s.searching[n.ID.Name()] = e.Text
+		s.searching[n.ID.Name()] = strings.TrimSuffix(e.Text+"; "+e.Advice, "; ")
 	}
 }
 
