@@ -150,7 +150,8 @@ func TestLoopOverAllMayWriteAndBreak(t *testing.T) {
 	n := 0
 	for k := range m.All() {
 		ok(t, m.Set(ctx, k, -1)) // this would deadlock if All held a lock
-		if n++; n == 10 {
+		n++
+		if n == 10 {
 			break
 		}
 	}

@@ -154,13 +154,15 @@ func TestPaginationCoversAllEntries(t *testing.T) {
 		}
 		c.get("/v1/maps/products/entries?limit=2&values=1&cursor="+url.QueryEscape(cursor), &page)
 		for _, e := range page.Entries {
-			if keys = append(keys, e.Key); !json.Valid(e.Value) || *e.TTL < 1000 {
+			keys = append(keys, e.Key)
+			if !json.Valid(e.Value) || *e.TTL < 1000 {
 				t.Errorf("got entry %+v, want a JSON value and a TTL of at least 1 s", e)
 			}
 		}
 		cursor, done = page.Cursor, page.Done
 	}
-	if slices.Sort(keys); !slices.Equal(keys, []string{"0", "1", "2", "3", "4"}) {
+	slices.Sort(keys)
+	if !slices.Equal(keys, []string{"0", "1", "2", "3", "4"}) {
 		t.Errorf("listed keys %q, want 0 to 4", keys)
 	}
 }
@@ -269,13 +271,15 @@ func TestMemberOperations(t *testing.T) {
 		cluster.Kill(other.Name)
 		var now openapi.Status
 		imdgotest.Eventually(t, 10*time.Second, func() error {
-			if c.get("/v1/status", &now); now.Unreachable != 1 || now.Health != "warning" || now.Voters != 3 {
+			c.get("/v1/status", &now)
+			if now.Unreachable != 1 || now.Health != "warning" || now.Voters != 3 {
 				return fmt.Errorf("got status %+v, want a warning with 1 of 3 voters unreachable", now)
 			}
 			return nil
 		})
 		var all struct{ Members []openapi.Member }
-		if c.get("/v1/members", &all); len(all.Members) != 3 ||
+		c.get("/v1/members", &all)
+		if len(all.Members) != 3 ||
 			slices.ContainsFunc(all.Members, func(m openapi.Member) bool { return m.SafeToStop }) {
 			t.Errorf("got members %+v, want 3, none of them safe to stop", all.Members)
 		}
@@ -373,7 +377,8 @@ func TestPartitionsAreShown(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		c := newClient(t, Handler(cluster.Node("n2").Cache, WithoutAuth()))
 		var all struct{ Partitions []openapi.Partition }
-		if c.get("/v1/partitions", &all); len(all.Partitions) != 8 || len(all.Partitions[3].Replicas) != 2 {
+		c.get("/v1/partitions", &all)
+		if len(all.Partitions) != 8 || len(all.Partitions[3].Replicas) != 2 {
 			t.Errorf("got %+v, want 8 partitions with 2 replicas each", all)
 		}
 		c.do("GET /v1/maps/m/entries/k", "", 200)
@@ -397,10 +402,12 @@ func TestSeriesEventsAndHashes(t *testing.T) {
 			Events []openapi.Event
 			Next   string
 		}
-		if c.get("/v1/events", &events); len(events.Events) == 0 || events.Next == "0" {
+		c.get("/v1/events", &events)
+		if len(events.Events) == 0 || events.Next == "0" {
 			t.Errorf("got %+v, want events and a nonzero cursor", events)
 		}
-		if c.get("/v1/events?after="+events.Next, &events); len(events.Events) != 0 {
+		c.get("/v1/events?after="+events.Next, &events)
+		if len(events.Events) != 0 {
 			t.Errorf("got %+v, want no events after the cursor", events)
 		}
 		now := cluster.Clock().Node("n1").Now().Unix()

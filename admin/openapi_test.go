@@ -69,7 +69,8 @@ func (d *document) check(s *schema, v any, at string) error {
 			return fmt.Errorf("%s is %q, which does not match %s", at, v, s.Pattern)
 		}
 	case float64:
-		if kind = "number"; v == float64(int64(v)) {
+		kind = "number"
+		if v == float64(int64(v)) {
 			kind = "integer"
 		}
 		if s.Minimum != nil && v < *s.Minimum || s.Maximum != nil && v > *s.Maximum {

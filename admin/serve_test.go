@@ -166,7 +166,8 @@ func TestDNSRebindingIsRejected(t *testing.T) {
 		_, err = io.WriteString(conn, "GET /v1/status HTTP/1.1\r\nHost: "+test.host+"\r\n\r\n")
 		check(t, err)
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-		if check(t, err); resp.StatusCode != test.status {
+		check(t, err)
+		if resp.StatusCode != test.status {
 			t.Errorf("host %q, %d options: status %d, want %d", test.host, len(test.options), resp.StatusCode,
 				test.status)
 		}
@@ -305,14 +306,16 @@ func TestHostileRequests(t *testing.T) {
 
 	large := "GET / HTTP/1.1\r\nHost: localhost\r\nX: " + strings.Repeat("x", 20<<10) + "\r\n\r\n"
 	resp, err := http.ReadResponse(bufio.NewReader(dial(large)), nil)
-	if check(t, err); resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
+	check(t, err)
+	if resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
 		t.Errorf("20 KiB of headers: got status %d, want 431", resp.StatusCode)
 	}
 
 	body := io.LimitReader(endlessReader{}, 1<<30)
 	resp, err = newHTTPClient(t, nil).Do(newRequest(t, "PUT", "http://"+addr+"/v1/maps/products/entries/1", body))
 	if err == nil { // otherwise the server closed the connection before the response was read
-		if resp.Body.Close(); resp.StatusCode != http.StatusRequestEntityTooLarge {
+		resp.Body.Close()
+		if resp.StatusCode != http.StatusRequestEntityTooLarge {
 			t.Errorf("1 GiB body: got status %d, want 413", resp.StatusCode)
 		}
 	}

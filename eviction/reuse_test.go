@@ -58,7 +58,8 @@ func TestReturningKeysLiftPenalty(t *testing.T) {
 		n := newNode(build(Config{}))
 		scan(n, 100*size, size)
 		for i := range uint64(4 * loop) {
-			if n.request(i%loop, size); n.policy.Penalty() < 2 {
+			n.request(i%loop, size)
+			if n.policy.Penalty() < 2 {
 				return
 			}
 		}

@@ -315,7 +315,8 @@ func TestReaderNeverGetsUnknownOutcome(t *testing.T) {
 				ctx, cancel := timeoutContext(d)
 				defer cancel()
 				_, err := b.Barrier(ctx)
-				if b.checkError(err, wanted...); errors.Is(err, errs.ErrUnknownOutcome) {
+				b.checkError(err, wanted...)
+				if errors.Is(err, errs.ErrUnknownOutcome) {
 					b.Errorf("got error %v", err)
 				}
 			})

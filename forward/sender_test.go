@@ -87,7 +87,8 @@ func TestRejectedBatchIsResent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		left := 3
 		f := newFollower(t, func(command.Batch) command.Rejection {
-			if left--; left >= 0 {
+			left--
+			if left >= 0 {
 				return command.NotLeader
 			}
 			return 0

@@ -171,7 +171,8 @@ func TestSnapshotCarriesLogChecksum(t *testing.T) {
 	if got, want := follower.Checkpoints(), leader.Checkpoints(); !slices.Equal(got, want) {
 		t.Errorf("after more entries, the checkpoints are %v, want %v", got, want)
 	}
-	if follower.Reset(); len(follower.Checkpoints()) > 0 {
+	follower.Reset()
+	if len(follower.Checkpoints()) > 0 {
 		t.Errorf("after a reset, the checkpoints are %v, want none", follower.Checkpoints())
 	}
 }

@@ -129,7 +129,10 @@ func TestNothingIsDueBeforeNextDue(t *testing.T) {
 		}
 		if r.Planner.Due(at) {
 			r.apply(at, &command.Decisions{Expire: maxExpired})
-		} else if idle++; idle > 20 {
+		} else {
+			idle++
+		}
+		if idle > 20 {
 			t.Fatalf("NextDue returned %d with nothing due too often", at)
 		}
 		now = at

@@ -132,7 +132,8 @@ func TestOnlyItsOwnChangesAffectATrackedKey(t *testing.T) {
 			if got := r.History.Key(sessions.Name, "k"); (got.Changed > start.Now) != c.changed {
 				t.Errorf("changed at %d, tracked since %d, want a change: %v", got.Changed, start.Now, c.changed)
 			}
-			if tracking.Stop(); len(r.History.tracker) != 0 {
+			tracking.Stop()
+			if len(r.History.tracker) != 0 {
 				t.Error("the tracker is not empty")
 			}
 		})

@@ -121,7 +121,8 @@ func TestReservationsShrinkBeforeApplyReturns(t *testing.T) {
 func TestFreeMemoryIsLentWithoutALimit(t *testing.T) {
 	r := newLender(t)
 	r.Balancer.SetIncomingSnapshotBytes(1000)
-	if r.Reset(); r.Local.Limit() != lenderShare+2*lenderLimit {
+	r.Reset()
+	if r.Local.Limit() != lenderShare+2*lenderLimit {
 		t.Errorf("node-local data may use %d bytes", r.Local.Limit())
 	}
 }

@@ -64,7 +64,8 @@ func TestRemovedEntriesAreGarbageCollected(t *testing.T) {
 		},
 		"reset": func(r *replica, _ []string) {
 			before := r.Resets()
-			if r.Reset(); r.Resets() != before+1 {
+			r.Reset()
+			if r.Resets() != before+1 {
 				r.t.Errorf("Resets() increased by %d, want 1", r.Resets()-before)
 			}
 		},

@@ -45,7 +45,8 @@ func TestNextVersionHasItsOwnRules(t *testing.T) {
 	if used := m.Account().Used; used <= store.Cost(1, 1) || m.Version() != 2 {
 		t.Errorf("the entry costs %d bytes, and the version is %d", used, m.Version())
 	}
-	if m.Downgrade(protocol.First); m.Account().Used != store.Cost(1, 1) {
+	m.Downgrade(protocol.First)
+	if m.Account().Used != store.Cost(1, 1) {
 		t.Errorf("after the downgrade, the entry costs %d bytes", m.Account().Used)
 	}
 	if err := m.Apply(3, entryOf(1, 0, nil, trial)); !errors.Is(err, command.ErrMalformed) {

@@ -431,7 +431,8 @@ func TestNewLeaderKeepsPopularMap(t *testing.T) {
 			after += s.serve(s.leader, 1000)
 			s.wantFewReceipts("after the leader change")
 		}
-		if after /= 5; after > before*5/4 {
+		after /= 5
+		if after > before*5/4 {
 			t.Errorf("%d misses per 1,000 reads before the leader change, %d after it", before, after)
 		}
 	})

@@ -101,7 +101,8 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 		b := NewBuilder()
 		var err error
 		for _, r := range records {
-			if err = b.Record(r); err != nil {
+			err = b.Record(r)
+			if err != nil {
 				break
 			}
 		}

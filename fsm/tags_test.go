@@ -72,7 +72,8 @@ func (m tagModel) step(r *replica, random *rand.Rand, now int64) (lossy bool) {
 		m[id] = tags
 	case n < 1600:
 		_, old := r.stateOf(target.Name).findLive([]byte(key))
-		if r.do(now, incrementTagged(target, key, tags...)); old == nil {
+		r.do(now, incrementTagged(target, key, tags...))
+		if old == nil {
 			m[id] = tags
 		}
 	case n < 1700:
@@ -277,7 +278,8 @@ func TestLargeInvalidationBoundsTheChangeLog(t *testing.T) {
 	defer l.Close()
 	next, peak := l.Latest().End(), int64(0)
 	r.onResults = func(uint64, uint64, []command.Result, int64) { peak = l.bytes }
-	if r.do(0, deleteTagged("all")); peak > 21_000 || l.Latest().First <= next {
+	r.do(0, deleteTagged("all"))
+	if peak > 21_000 || l.Latest().First <= next {
 		t.Errorf("the log held %d bytes, and now starts at %d; want a gap after %d", peak, l.Latest().First, next)
 	}
 }

@@ -229,7 +229,8 @@ func TestHeapMatchesAccountDuringView(t *testing.T) {
 			s = nil
 			written, looked := 0, 0
 			_, err = view.WriteTo(writerFunc(func(b []byte) (int, error) {
-				if written += len(b); written >= looked {
+				written += len(b)
+				if written >= looked {
 					looked += int(view.Size() / 20)
 					accounted := m.Account().Used + view.RetainedBytes()
 					heap := footprint.Heap() - empty

@@ -126,7 +126,8 @@ func TestEventually(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start, checks := time.Now(), 0
 		imdgotest.Eventually(t, time.Hour, func() error {
-			if checks++; time.Since(start) < time.Minute {
+			checks++
+			if time.Since(start) < time.Minute {
 				return errors.New("not yet")
 			}
 			return nil

@@ -56,7 +56,8 @@ func TestFileStoreReportsTransfers(t *testing.T) {
 	if _, ok := f.Transferring(-1); ok {
 		t.Error("the transfer is still reported after its grace period")
 	}
-	if _, from, err = f.Open(id); err != nil {
+	_, from, err = f.Open(id)
+	if err != nil {
 		t.Fatal(err)
 	}
 	f.CancelTransfers()

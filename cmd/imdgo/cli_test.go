@@ -99,7 +99,8 @@ func TestClearNeedsTheNameOfTheMap(t *testing.T) {
 		m, err := imdgo.OpenMap[int, int](c, test.name)
 		check(t, err)
 		check(t, m.Set(t.Context(), 1, 1))
-		if wantOutput(t, test.line, exitOK, "", ""); m.Len() != 0 {
+		wantOutput(t, test.line, exitOK, "", "")
+		if m.Len() != 0 {
 			t.Errorf("imdgo %s left %d entries, want 0", test.line, m.Len())
 		}
 	}

@@ -103,7 +103,8 @@ func TestPrintedKeysCanBePassedBack(t *testing.T) {
 			mustRun(t, "", "keys", "-m", name, "-0")}
 		for i, end := range []string{"\n", "\n", "\x00"} {
 			check(t, m.Set(t.Context(), key, 1))
-			if mustRun(t, "", "del", "-m", name, want[i]); got[i] != want[i]+end || m.Len() != 0 {
+			mustRun(t, "", "del", "-m", name, want[i])
+			if got[i] != want[i]+end || m.Len() != 0 {
 				t.Errorf("key %.20q was printed as %.20q, and del left %d entries; want %.20q and 0", key, got[i],
 					m.Len(), want[i]+end)
 			}

@@ -277,7 +277,8 @@ func TestMemberThatHasJustDied(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			for _, line := range []string{"members", "doctor"} {
 				_, out := runAgainst(t, api, line)
-				if all += out; regexp.MustCompile(`\b(now|0s)\b`).MatchString(out) {
+				all += out
+				if regexp.MustCompile(`\b(now|0s)\b`).MatchString(out) {
 					t.Fatalf("imdgo %s printed a time as now or 0s:\n%s", line, out)
 				}
 			}

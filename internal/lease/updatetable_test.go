@@ -31,7 +31,8 @@ func TestUpdateLeasesAreGrantedInOrder(t *testing.T) {
 		time.Sleep(updateTTL) // b has died
 		table.release(key, owner{c, 1})
 		want(a, Granted)
-		if table.release(key, owner{a, 1}); table.isInUse(key) || len(table.leases) > 0 {
+		table.release(key, owner{a, 1})
+		if table.isInUse(key) || len(table.leases) > 0 {
 			t.Error("lease remains after its release")
 		}
 	})

@@ -21,13 +21,15 @@ func TestImplausibleResponsesAreRejected(t *testing.T) {
 	for _, method := range methods(t) {
 		_, r := decode(t, method, nil)
 		header, timeField := r.responseHeader(), reflect.ValueOf(r).Elem().FieldByName("Time")
-		if header.HighestVersion = math.MaxUint64; r.sanitize() == nil {
+		header.HighestVersion = math.MaxUint64
+		if r.sanitize() == nil {
 			t.Errorf("%T with the maximum version was accepted", r)
 		}
 		header.HighestVersion = command.MaxVersion
 		if timeField.IsValid() {
 			for _, implausible := range []int64{math.MaxInt64, -1} {
-				if timeField.SetInt(implausible); r.sanitize() == nil {
+				timeField.SetInt(implausible)
+				if r.sanitize() == nil {
 					t.Errorf("%T with time %d was accepted", r, implausible)
 				}
 			}
@@ -56,7 +58,8 @@ func decode(t *testing.T, number uint8, fields map[string]any) (request, respons
 		b, _ = msgpack.Marshal(fields) // on error, decoding fails below
 	}
 	c, err := mux.Decode(append([]byte{number}, b...))
-	if err = errors.Join(err, value.Unmarshal(b, maxMessageSize, c.Response)); err != nil {
+	err = errors.Join(err, value.Unmarshal(b, maxMessageSize, c.Response))
+	if err != nil {
 		t.Fatal(err)
 	}
 	return c.Request.(request), c.Response.(response)

@@ -50,7 +50,8 @@ func TestAssignBalancesWithFewMoves(t *testing.T) {
 			assigned := Assign(held, members, factor)
 			now, moves := loads(held, assigned, members)
 			for p, ids := range assigned {
-				if slices.Sort(ids); len(slices.Compact(slices.Clone(ids))) != min(factor, len(members)) {
+				slices.Sort(ids)
+				if len(slices.Compact(slices.Clone(ids))) != min(factor, len(members)) {
 					t.Fatalf("partition %d has replicas %v on %d members, want min(factor, members) distinct nodes",
 						p, ids, len(members))
 				}

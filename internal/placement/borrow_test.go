@@ -43,7 +43,8 @@ func (l *lendingCluster) step(lags func() bool) (changed bool) {
 	for p, limit := range m.Limits(l.replicas) {
 		u := &l.usage[p]
 		changed = changed || limit != u.Limit
-		if u.Limit, u.Enforced = limit, max(limit, u.Enforced); !lags() {
+		u.Limit, u.Enforced = limit, max(limit, u.Enforced)
+		if !lags() {
 			u.Enforced, u.Used = limit, min(u.Used, limit)
 		}
 	}
@@ -74,7 +75,8 @@ func (l *lendingCluster) fill(partitions ...int) {
 			u.Used = u.Limit
 			if m := l.memory(); m.CanGrow(l.replicas, p, m.Next(p, u.Limit)) {
 				u.Needed, grew = u.Limit+1, true
-				if l.settle(); u.Limit < u.Needed {
+				l.settle()
+				if u.Limit < u.Needed {
 					l.Fatalf("partition %d never gets its memory: %v", p, l.usage)
 				}
 				u.Needed = 0

@@ -178,7 +178,8 @@ func (m *model) trace(through int, last state) (events []string) {
 			}
 		})
 		events = append(events, found)
-		if last = from; through == 0 {
+		last = from
+		if through == 0 {
 			slices.Reverse(events)
 			return events
 		}

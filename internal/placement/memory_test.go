@@ -29,7 +29,8 @@ func TestLimitsNeverExceedNodeCapacity(t *testing.T) {
 			m := NewMemory(capacities(members), usage)
 			for p, limit := range m.Limits(replicas) {
 				u := &usage[p]
-				if u.Limit, u.Enforced = limit, max(limit, u.Enforced); !late || r.IntN(2) == 0 {
+				u.Limit, u.Enforced = limit, max(limit, u.Enforced)
+				if !late || r.IntN(2) == 0 {
 					u.Enforced, u.Used = limit, min(u.Used, limit)
 				}
 			}
@@ -47,7 +48,8 @@ func TestLimitsNeverExceedNodeCapacity(t *testing.T) {
 			promised := NewMemory(capacities(members), usage).CanGrow(replicas, p, u.Next())
 			reconcile(true)
 			reconcile(false)
-			if reconcile(false); promised && u.Limit < u.Needed {
+			reconcile(false)
+			if promised && u.Limit < u.Needed {
 				t.Fatalf("partition %d never gets its memory: %v", p, usage)
 			}
 			u.Needed, usage[r.IntN(16)].Used = 0, 0

@@ -10,7 +10,8 @@ func TestSucceeds(t *testing.T) {
 	first := transport.NewClusterID()
 	id := first
 	for range 16 {
-		if id = id.Successor(); !id.Succeeds(first) || first.Succeeds(id) {
+		id = id.Successor()
+		if !id.Succeeds(first) || first.Succeeds(id) {
 			t.Fatalf("%v must succeed %v, and not the reverse", id, first)
 		}
 	}

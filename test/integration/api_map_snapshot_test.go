@@ -61,7 +61,8 @@ func TestSnapshotIsPointInTime(t *testing.T) {
 					}
 					first, at := -1, 0
 					for _, v := range m.All() {
-						if at++; at%100 == 0 {
+						at++
+						if at%100 == 0 {
 							time.Sleep(2 * time.Millisecond)
 						}
 						if first == -1 {
@@ -136,8 +137,10 @@ func TestSnapshotYieldsErrors(t *testing.T) {
 			var got error
 			items := 0
 			for _, err := range m.Snapshot(test.ctx) {
-				if got = err; err == nil {
-					if items++; items == 1 {
+				got = err
+				if err == nil {
+					items++
+					if items == 1 {
 						test.during()
 					}
 				}

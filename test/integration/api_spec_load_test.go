@@ -112,7 +112,8 @@ var loadSpecs = []spec{
 			runtime.Goexit()
 			return 0, nil
 		})
-		if wantErr(t, err, imdgo.ErrInvalid); time.Since(start) > 100*time.Millisecond {
+		wantErr(t, err, imdgo.ErrInvalid)
+		if time.Since(start) > 100*time.Millisecond {
 			t.Errorf("GetOrLoad returned after %v", time.Since(start))
 		}
 	}},
@@ -180,7 +181,8 @@ var loadSpecs = []spec{
 			for i := range got {
 				callers.Go(func() {
 					var err error
-					if got[i], err = call(); err != nil {
+					got[i], err = call()
+					if err != nil {
 						t.Error(err)
 					}
 					mu.Lock()

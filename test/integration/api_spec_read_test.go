@@ -65,7 +65,8 @@ func (r partitionedReader) Len() int {
 func (r partitionedReader) All() iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for item, err := range r.m.All(ctx) {
-			if ok(r.t, err); !yield(item.Key, item.Value) {
+			ok(r.t, err)
+			if !yield(item.Key, item.Value) {
 				return
 			}
 		}

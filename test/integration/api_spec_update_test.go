@@ -25,7 +25,8 @@ import (
 func ttlSeconds[V any](t *testing.T, s *fixture, key string) string {
 	t.Helper()
 	e, err := openOn[V](t, s, "n1").GetEntry(ctx, key, imdgo.Linearizable)
-	if ok(t, err); e.ExpiresAt.IsZero() {
+	ok(t, err)
+	if e.ExpiresAt.IsZero() {
 		return "none"
 	}
 	return e.ExpiresAt.Sub(s.Clock().Node("n1").Now()).Round(time.Second).String()
@@ -310,7 +311,8 @@ func TestCountersSurviveLeaderChanges(t *testing.T) {
 					} else {
 						sum, err = m.Increment(short, "1", 1)
 					}
-					if cancel(); errors.Is(err, imdgo.ErrUnknownOutcome) {
+					cancel()
+					if errors.Is(err, imdgo.ErrUnknownOutcome) {
 						unknown[method].Add(1)
 					} else if _, twice := sums.LoadOrStore([2]int{method, sum}, true); err == nil && twice {
 						t.Errorf("two callers got the sum %d", sum)

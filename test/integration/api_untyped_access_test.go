@@ -30,7 +30,8 @@ func TestToolEditsValueWithoutItsType(t *testing.T) {
 			settle()
 			m := rawMap(t, n.Cache, "prices")
 			e, err := m.Read(ctx, "-42", true)
-			if ok(t, err); string(e.JSON) != fmt.Sprint(price) || e.Key != "-42" || e.ExpiresAt.IsZero() {
+			ok(t, err)
+			if string(e.JSON) != fmt.Sprint(price) || e.Key != "-42" || e.ExpiresAt.IsZero() {
 				t.Errorf("%s reads %s from %+v, want %v", n.Name, e.JSON, e, price)
 			}
 			price++
@@ -43,7 +44,8 @@ func TestToolEditsValueWithoutItsType(t *testing.T) {
 			}
 		}
 		got, err := m.GetEntry(ctx, -42, imdgo.Linearizable)
-		if ok(t, err); got.Value != price {
+		ok(t, err)
+		if got.Value != price {
 			t.Errorf("the program reads %v, want %v", got.Value, price)
 		}
 	}
@@ -105,7 +107,8 @@ func TestRawRejectsInvalidInput(t *testing.T) {
 	wantErr(t, err, imdgo.ErrInvalid)
 	wantErr(t, rawMap(t, c, "numbers").Set(ctx, "1", []byte("{"), nil), imdgo.ErrInvalid)
 	err = rawMap(t, c, "numbers").Set(ctx, "1", []byte(`{"Name": "Ada"}`), nil)
-	if wantErr(t, err, imdgo.ErrInvalid); !strings.Contains(err.Error(), "delete the entry") {
+	wantErr(t, err, imdgo.ErrInvalid)
+	if !strings.Contains(err.Error(), "delete the entry") {
 		t.Errorf("error does not suggest a remedy: %v", err)
 	}
 	wantErr(t, rawMap(t, c, "bytes").Set(ctx, "a", []byte("5"), nil), imdgo.ErrInvalid)
@@ -123,7 +126,8 @@ func scanAll(t *testing.T, m *manage.Map, prefix string, limit, want int) {
 	seen, cursor := make(map[string]bool), ""
 	for {
 		page, next, err := m.Scan(ctx, prefix, cursor, limit)
-		if ok(t, err); len(page) > limit {
+		ok(t, err)
+		if len(page) > limit {
 			t.Errorf("a page of %d entries, the limit is %d", len(page), limit)
 		}
 		for _, e := range page {
@@ -132,7 +136,8 @@ func scanAll(t *testing.T, m *manage.Map, prefix string, limit, want int) {
 			}
 			seen[e.Key] = true
 		}
-		if cursor = next; next == "" {
+		cursor = next
+		if next == "" {
 			break
 		}
 	}
@@ -176,7 +181,8 @@ func TestScanBoundsTheSizeOfAPage(t *testing.T) {
 			ok(t, m.Set(ctx, fmt.Sprint(i), bytes.Repeat([]byte(text), 600<<10)))
 		}
 		page, next, err := rawMap(t, c, "large").Scan(ctx, "", "", manage.MaxScan)
-		if ok(t, err); len(page) != want || next == "" {
+		ok(t, err)
+		if len(page) != want || next == "" {
 			t.Errorf("page has %d entries with 600 KiB of %q, next cursor %q", len(page), text, next)
 		}
 	}

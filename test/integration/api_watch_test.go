@@ -38,7 +38,8 @@ func startWatcher[V any](t *testing.T, m *imdgo.Map[string, V], body func([]imdg
 		defer close(w.done)
 		for changes, err := range m.Watch(running, keys...) {
 			w.mu.Lock()
-			if w.err = err; err == nil && len(changes) == 0 {
+			w.err = err
+			if err == nil && len(changes) == 0 {
 				w.seen = append(w.seen, "again")
 			}
 			for _, c := range changes {
@@ -167,7 +168,8 @@ func newMirror(t *testing.T, m *imdgo.Map[string, int], delay time.Duration, key
 		defer r.mu.Unlock()
 		if len(changes) == 0 {
 			clear(last)
-			if r.values, r.resets = m.GetMany(keys...), r.resets+1; len(keys) == 0 {
+			r.values, r.resets = m.GetMany(keys...), r.resets+1
+			if len(keys) == 0 {
 				r.values = maps.Collect(m.All())
 			}
 			if len(r.values) == 0 {

@@ -37,7 +37,8 @@ func quantile(values []float64, q float64) float64 {
 // leaderFirst opens a map on three nodes connected over TCP. The leader's handle comes first.
 func leaderFirst[V any](b *testing.B) (all []*imdgo.Map[string, V]) {
 	for _, c := range tcpNodes(b, 3, imdgo.WithMemoryBytes(256<<20)) {
-		if all = append(all, open[string, V](b, c, "m")); c.Stats().Role == monitor.RoleLeader {
+		all = append(all, open[string, V](b, c, "m"))
+		if c.Stats().Role == monitor.RoleLeader {
 			slices.Reverse(all)
 		}
 	}

@@ -208,7 +208,8 @@ func TestReadsAreMonotonicWhileNodeRejoins(t *testing.T) {
 			if found && v != last {
 				t.Fatalf("Get returned %d after the node had written %d", v, last)
 			}
-			if dropped = dropped || !found; dropped && found {
+			dropped = dropped || !found
+			if dropped && found {
 				return
 			}
 		}

@@ -148,7 +148,8 @@ func isolateBootstrapMember(t *testing.T, after time.Duration) bool {
 			t.Fatalf("%s returns %s 30 s after its expiry", member.Name, key)
 		}
 		readable := member.Cache.Readable() == nil
-		if _, has = member.Cache.Get("last"); readable && !has {
+		_, has = member.Cache.Get("last")
+		if readable && !has {
 			t.Fatalf("%s is readable before it has applied the log", member.Name)
 		}
 	}

@@ -91,7 +91,8 @@ func visible[V any](t *testing.T, m mapOf[V]) (n int) {
 		_, getErr := m.Get(ctx, "k")
 		_, ttlErr := m.TTL(ctx, "k")
 		for _, err := range []error{getErr, ttlErr} {
-			if count(err == nil); err != nil {
+			count(err == nil)
+			if err != nil {
 				wantErr(t, err, imdgo.ErrNotFound)
 			}
 		}

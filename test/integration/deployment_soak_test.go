@@ -128,7 +128,8 @@ func (s *soak) replace(stop func(name string)) {
 func (s *soak) serve(p soakPod, i, earlier int) {
 	t := s.t
 	count, err := p.counters.Increment(ctx, 0, 1)
-	if ok(t, err); count != i+1 {
+	ok(t, err)
+	if count != i+1 {
 		t.Fatalf("%s counts %d requests, want %d", p.Name, count, i+1)
 	}
 	for _, key := range []int{i, earlier} {

@@ -230,7 +230,8 @@ func TestNodeStartsOnAFullDisk(t *testing.T) {
 			}
 			ok(t, errors.Join(c.Set(fmt.Sprint(round), 1), c.Close()))
 			fillDisk(t, dir)
-			if c, err = imdgo.New(imdgo.WithDataDir(dir), quiet); err == nil {
+			c, err = imdgo.New(imdgo.WithDataDir(dir), quiet)
+			if err == nil {
 				err = c.Close()
 			} else if errors.Is(err, unix.ENOSPC) && strings.Contains(err.Error(), dir) {
 				err = nil
@@ -318,7 +319,8 @@ func TestNodeStopsIfTheDiskAcceptsNoWrites(t *testing.T) {
 	if err := c.Close(); err != nil {
 		t.Error(err)
 	}
-	if c, err = imdgo.New(imdgo.WithDataDir(dir), quiet); err != nil {
+	c, err = imdgo.New(imdgo.WithDataDir(dir), quiet)
+	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()

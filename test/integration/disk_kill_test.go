@@ -69,7 +69,8 @@ func TestKilledProcessesKeepAcknowledgedWrites(t *testing.T) {
 					continue
 				}
 				mu.Lock()
-				if acknowledged = append(acknowledged, key); len(acknowledged) == 600 {
+				acknowledged = append(acknowledged, key)
+				if len(acknowledged) == 600 {
 					close(enough)
 				}
 				mu.Unlock()

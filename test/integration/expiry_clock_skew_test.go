@@ -133,7 +133,8 @@ func TestRestartedLeaderPreservesTTLs(t *testing.T) {
 			c.Kill(restarted)
 			time.Sleep(3 * time.Second)
 			c.Start(restarted)
-			if elected = c.Leader().Name == restarted; elected {
+			elected = c.Leader().Name == restarted
+			if elected {
 				wantLinearizable(t, "k", 1, c.Node(restarted))
 				wantTTL(t, "k", left(), c.Node(restarted))
 			}

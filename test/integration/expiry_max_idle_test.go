@@ -21,7 +21,8 @@ func ttlOf(t *testing.T, s *fixture, key string) time.Duration {
 	t.Helper()
 	settle()
 	e, err := openOn[int](t, s, "n1").GetEntry(ctx, key, imdgo.Linearizable)
-	if ok(t, err); e.ExpiresAt.IsZero() {
+	ok(t, err)
+	if e.ExpiresAt.IsZero() {
 		return 0
 	}
 	return e.ExpiresAt.Sub(s.Clock().Node("n1").Now()).Round(100 * time.Millisecond)
@@ -44,7 +45,8 @@ func storeKeys(t *testing.T, m mapOf[int], n, length int) (keys []string) {
 	values := make(map[string]int)
 	for i := range n {
 		keys = append(keys, fmt.Sprintf("%0*d", length, i))
-		if values[keys[i]] = 1; len(values)*length >= 50_000 || i == n-1 {
+		values[keys[i]] = 1
+		if len(values)*length >= 50_000 || i == n-1 {
 			ok(t, m.SetMany(ctx, values))
 			clear(values)
 		}
@@ -123,7 +125,8 @@ func TestMaxIdle(t *testing.T) {
 		s.start(t)
 		for _, spec := range specs {
 			s.name = spec.name
-			if spec.check(t, s); t.Failed() {
+			spec.check(t, s)
+			if t.Failed() {
 				t.Fatalf("spec failed: %s", spec.name)
 			}
 		}

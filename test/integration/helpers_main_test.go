@@ -10,7 +10,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	if flag.Parse(); testing.Short() {
+	flag.Parse()
+	if testing.Short() {
 		return // the package contains no unit tests
 	}
 	// The tests allocate a lot and retain little, so a higher GOGC saves a third of the CPU time. Child

@@ -209,7 +209,8 @@ func checkSpecs(t *testing.T, specs []spec, opts ...imdgo.Option) {
 		s.start(t, imdgotest.WithCacheOptions(opts...))
 		for _, spec := range specs {
 			s.name = spec.name
-			if spec.check(t, s); t.Failed() {
+			spec.check(t, s)
+			if t.Failed() {
 				t.Fatalf("spec failed: %s", spec.name)
 			}
 		}

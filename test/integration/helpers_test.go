@@ -297,7 +297,8 @@ func wantResults(t *testing.T, pairs ...string) {
 func wantFasterThan(t *testing.T, limit time.Duration, f func()) {
 	t.Helper()
 	start := time.Now()
-	if f(); time.Since(start) > limit {
+	f()
+	if time.Since(start) > limit {
 		t.Errorf("took %v, want at most %v", time.Since(start), limit)
 	}
 }

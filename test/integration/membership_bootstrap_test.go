@@ -88,7 +88,8 @@ func TestClusterBootstrapsWithoutUnreachableBootstrapper(t *testing.T) {
 			var log lockedBuffer
 			c.Start("n1", imdgo.WithLogger(slog.New(slog.NewTextHandler(&log, nil))))
 			time.Sleep(isolateAt)
-			if bootstrapped = log.count("event=cluster_bootstrapped") > 0; !bootstrapped {
+			bootstrapped = log.count("event=cluster_bootstrapped") > 0
+			if !bootstrapped {
 				c.Partition([]string{"n1"}, []string{"n5"})
 				if waitReady(c, 20*time.Second, "n2", "n3", "n4") != nil {
 					waited++
@@ -99,7 +100,8 @@ func TestClusterBootstrapsWithoutUnreachableBootstrapper(t *testing.T) {
 			c.Heal()
 			c.WaitReady()
 		})
-		if isolateAt += delay / 2; bootstrapped {
+		isolateAt += delay / 2
+		if bootstrapped {
 			isolateAt, complete = delay, true
 		}
 	}

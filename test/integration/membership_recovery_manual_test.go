@@ -535,7 +535,8 @@ func TestRemovedVoterDoesNotRecoverWithStaleEntries(t *testing.T) {
 			c.Heal()
 			time.Sleep(5 * time.Second)
 			err := c.Node("n3").Cache.Cluster().Recover(ctx)
-			if wantErr(t, err, imdgo.ErrRejected); !strings.Contains(err.Error(), "more recent log") {
+			wantErr(t, err, imdgo.ErrRejected)
+			if !strings.Contains(err.Error(), "more recent log") {
 				t.Errorf("error does not name the node to recover on: %v", err)
 			}
 			ok(t, c.Node("n1").Cache.Cluster().Recover(ctx))

@@ -185,7 +185,8 @@ func TestPartitionedMapHoldsMoreThanReplicatedMap(t *testing.T) {
 			checkBudgets(t, c)
 		})
 	}
-	if t.Log(held); 100*held["partitioned"] < 125*held["replicated"] {
+	t.Log(held)
+	if 100*held["partitioned"] < 125*held["replicated"] {
 		t.Error("want 1.25 times as many entries in the partitioned map")
 	}
 }
@@ -242,7 +243,8 @@ func shiftShares[V any](t *testing.T, value V) {
 		time.Sleep(3 * time.Second)
 		fillPartitioned()
 		fillReplicated()
-		if t.Logf("the heap peaks at %d %% of the budget", peak*100/budget); peak > budget*11/10 || peak < budget*7/10 {
+		t.Logf("the heap peaks at %d %% of the budget", peak*100/budget)
+		if peak > budget*11/10 || peak < budget*7/10 {
 			t.Error("want 70 to 110 %")
 		}
 	})

@@ -42,7 +42,8 @@ func TestBudgetFollowsTheMemoryLimit(t *testing.T) {
 				resize(9<<20+512<<10, 10<<20)
 				resize(5<<20, 5<<20)
 				resize(20<<20, 20<<20)
-				if m.write(16 << 20); m.bytes() < 2*before {
+				m.write(16 << 20)
+				if m.bytes() < 2*before {
 					t.Errorf("the map holds %d bytes, and held %d in half of the budget", m.bytes(), before)
 				}
 			})
@@ -81,7 +82,8 @@ func TestNodeShrinksBelowItsNoEvictionEntries(t *testing.T) {
 				setBudgetOfOnePercent(4 << 20)
 				time.Sleep(time.Minute + 5*time.Second)
 				wantProblem(t, n, "memory_budget_unsafe", "NoEviction")
-				if wantErr(t, locks.set("new", make([]byte, 100)), imdgo.ErrFull); locks.bytes() != written {
+				wantErr(t, locks.set("new", make([]byte, 100)), imdgo.ErrFull)
+				if locks.bytes() != written {
 					t.Errorf("%d of %d bytes are left", locks.bytes(), written)
 				}
 			})
@@ -107,7 +109,8 @@ func TestSmallerNodeJoinsIfNoEvictionEntriesFit(t *testing.T) {
 
 		small := c.Start("small", imdgo.WithMemoryPercent(0.4))
 		ok(t, small.Cache.WaitReady(ctx))
-		if checkBudgets(t, c); pages.bytes() >= written || locks.bytes() != pinned {
+		checkBudgets(t, c)
+		if pages.bytes() >= written || locks.bytes() != pinned {
 			t.Errorf("%d evictable and %d pinned bytes are left", pages.bytes(), locks.bytes())
 		}
 		wantProblem(t, n1, "memory_budget_low", "as much memory")

@@ -221,7 +221,8 @@ func TestDivergenceIsReportedDuringWrites(t *testing.T) {
 		ok(t, leader.Cache.Set("key", originalValue))
 		wantDivergence(t, c, "the replicated maps", outlier)
 		for range 100 {
-			if time.Sleep(100 * time.Millisecond); len(divergences(leader)) == 0 {
+			time.Sleep(100 * time.Millisecond)
+			if len(divergences(leader)) == 0 {
 				t.Fatal("the problem has disappeared")
 			}
 		}

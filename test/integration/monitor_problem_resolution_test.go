@@ -22,7 +22,8 @@ func wantPersistent(t *testing.T, n *imdgotest.Node, name string) {
 	t.Helper()
 	wantProblem(t, n, name, "")
 	for i := range 20 {
-		if time.Sleep(500 * time.Millisecond); len(problemsNamed(n.Cache, name)) == 0 {
+		time.Sleep(500 * time.Millisecond)
+		if len(problemsNamed(n.Cache, name)) == 0 {
 			t.Fatalf("%s stops reporting %s at check %d", n.Name, name, i)
 		}
 	}
@@ -121,7 +122,8 @@ func TestQuorumIsNotLostWhileThereIsALeader(t *testing.T) {
 		c.Heal()
 		c.Isolate("n3") // n1 now waits for n3 in every poll
 		for deadline := time.Now().Add(10 * time.Second); n1.Cache.Stats().Leader == ""; {
-			if time.Sleep(time.Millisecond); time.Now().After(deadline) {
+			time.Sleep(time.Millisecond)
+			if time.Now().After(deadline) {
 				t.Fatal("no leader was elected")
 			}
 		}

@@ -139,7 +139,8 @@ func TestCountersAreMonotonic(t *testing.T) {
 		for i := 0; i < 100 && err == nil; i++ {
 			err = m.Set(t.Context(), i, i)
 		}
-		if after("entries have expired", err); last["imdgo_expiry_lag_seconds[] 0"] == 0 {
+		after("entries have expired", err)
+		if last["imdgo_expiry_lag_seconds[] 0"] == 0 {
 			t.Error("no expiry was measured")
 		}
 		after("the first write to a map", empty.Set(t.Context(), 1, 1))

@@ -433,7 +433,8 @@ func TestMetricsCountEverything(t *testing.T) {
 				if _, twice := values[name]; twice {
 					t.Errorf("%s has two samples", name)
 				}
-				if values[name] = s.Value; metric.Type == monitor.Histogram {
+				values[name] = s.Value
+				if metric.Type == monitor.Histogram {
 					values[name] = float64(s.Buckets[len(s.Buckets)-1].Count)
 				}
 			}
@@ -480,7 +481,8 @@ func TestVerifyComparesAllReplicasDuringWrites(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		for _, n := range c.Nodes() {
 			replicas, err := n.Cache.Cluster().Verify(ctx)
-			if ok(t, err); len(replicas) != 3+2*8 || replicas[0].Partition != -1 || replicas[0].Index == 0 {
+			ok(t, err)
+			if len(replicas) != 3+2*8 || replicas[0].Partition != -1 || replicas[0].Index == 0 {
 				t.Errorf("%s compared %d replicas: %+v", n.Name, len(replicas), replicas[0])
 			}
 		}

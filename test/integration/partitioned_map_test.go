@@ -52,7 +52,8 @@ func TestPartitionedMapOnEveryNode(t *testing.T) {
 				time.Sleep(time.Second) // until all replicas have caught up
 				for i, m := range all {
 					got, err := m.GetMany(ctx, slices.Collect(maps.Keys(want))...)
-					if ok(t, err); !maps.Equal(got, want) {
+					ok(t, err)
+					if !maps.Equal(got, want) {
 						t.Errorf("node %d: GetMany returned %d entries, want %d", i, len(got), len(want))
 					}
 					if n, err := m.Len(ctx); n != len(want) || err != nil {

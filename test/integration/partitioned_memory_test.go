@@ -193,7 +193,8 @@ func TestCloseReportsLostPartitions(t *testing.T) {
 			}
 		}
 		err := c.Node("n2").Cache.Close()
-		if wantErr(t, err, context.DeadlineExceeded); !strings.Contains(err.Error(), "last replicas") {
+		wantErr(t, err, context.DeadlineExceeded)
+		if !strings.Contains(err.Error(), "last replicas") {
 			t.Errorf("the error does not name the loss: %v", err)
 		}
 		c.Stop("n2")

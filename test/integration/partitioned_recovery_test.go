@@ -139,10 +139,12 @@ func TestRecoverKeepsPartitionsOfAllSurvivors(t *testing.T) {
 				for _, n := range dead {
 					c.Kill(n)
 				}
-				if c.Heal(); test.restart {
+				c.Heal()
+				if test.restart {
 					restart()
 				}
-				if time.Sleep(5 * time.Second); test.nodes == 4 {
+				time.Sleep(5 * time.Second)
+				if test.nodes == 4 {
 					c.Start(dead[0])
 					c.Start(dead[1])
 				} else if c.Node("n1").Cache.Cluster().Recover(ctx) != nil {
@@ -151,7 +153,8 @@ func TestRecoverKeepsPartitionsOfAllSurvivors(t *testing.T) {
 				time.Sleep(5 * time.Second)
 				wantLen(t, carts(), left)
 				setNumbers(t, carts(), 400)
-				if c.WaitReady(); test.durable {
+				c.WaitReady()
+				if test.durable {
 					restart()
 					c.WaitReady()
 				}

@@ -69,7 +69,8 @@ func TestWriteLargerThanOneFrame(t *testing.T) {
 			}
 			ok(t, m.Set(ctx, "page", make([]byte, 1_000_000))) // grows the flow control windows
 			below, above := roundTrips(290_000), roundTrips(320_000)
-			if t.Logf("%s: %.1f round trips for 290 KB, %.1f for 320 KB", n.Name, below, above); above > 1.2*below {
+			t.Logf("%s: %.1f round trips for 290 KB, %.1f for 320 KB", n.Name, below, above)
+			if above > 1.2*below {
 				t.Errorf("%s: 320 KB take more than 1.2 times the round trips of 290 KB", n.Name)
 			}
 		}

@@ -342,7 +342,8 @@ func (f *faultyMember) sendSnapshot(addr string, entries, size int) error {
 	}
 	value, payload := make([]byte, size), int64(0)
 	for i, r := range records {
-		if payload += snapshot.RecordSize(len(r)); i > 1 {
+		payload += snapshot.RecordSize(len(r))
+		if i > 1 {
 			payload += int64(size)
 		}
 	}

@@ -63,7 +63,8 @@ func (m productMap[P]) GetOrLoad(ctx context.Context, row int, load func(context
 func (p *process) hitRatio() float64 {
 	p.cluster.t.Helper()
 	var traffic Traffic
-	if p.call("Report", 0, &traffic); traffic.Failure != "" {
+	p.call("Report", 0, &traffic)
+	if traffic.Failure != "" {
 		p.cluster.t.Fatalf("%s: %s", p.addr, traffic.Failure)
 	}
 	hits := traffic.Requests

@@ -67,7 +67,8 @@ func (n *Node) Start(s Settings, _ *int) (err error) {
 		}
 		opts = append(opts, imdgo.WithTLS(config))
 	}
-	if n.cache, err = imdgo.New(opts...); err != nil {
+	n.cache, err = imdgo.New(opts...)
+	if err != nil {
 		return err
 	}
 	n.counters, err = imdgo.OpenPartitionedMap[string, int](n.cache, "counters")

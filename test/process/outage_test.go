@@ -94,7 +94,8 @@ func (s *shop) record(f func(*Traffic)) {
 func (s *shop) serve(request func(row int) error) {
 	err := request(rand.N(rows))
 	s.record(func(t *Traffic) {
-		if t.Requests++; err != nil {
+		t.Requests++
+		if err != nil {
 			t.Failure = err.Error()
 		}
 	})
@@ -105,7 +106,8 @@ func (s *shop) serve(request func(row int) error) {
 func (s *shop) recordWait(start time.Time) {
 	wait := time.Since(start)
 	s.record(func(t *Traffic) {
-		if t.Longest = max(t.Longest, wait); wait > maxCacheWait {
+		t.Longest = max(t.Longest, wait)
+		if wait > maxCacheWait {
 			t.Slow++
 		}
 	})
@@ -139,7 +141,8 @@ func (s *shop) change(row int, owner bool) error {
 	s.record(func(t *Traffic) { t.Invalidations[row]++ })
 	start := time.Now()
 	err = errors.Join(err, s.maps[row%2].Invalidate(context.Background(), row))
-	if s.recordWait(start); err != nil || !owner {
+	s.recordWait(start)
+	if err != nil || !owner {
 		return err
 	}
 	return s.check(row, version)
@@ -198,7 +201,8 @@ func TestSurvivorIsALocalCacheForAMinute(t *testing.T) {
 				p.call("OpenShop", ShopSettings{Database: database, Owner: p == survivor}, nil)
 			}
 			report := func() (traffic Traffic) {
-				if survivor.call("Report", 0, &traffic); traffic.Failure != "" {
+				survivor.call("Report", 0, &traffic)
+				if traffic.Failure != "" {
 					t.Error(traffic.Failure)
 				}
 				return traffic
@@ -214,7 +218,8 @@ func TestSurvivorIsALocalCacheForAMinute(t *testing.T) {
 			traffic, queries := report(), 0
 			for row, n := range traffic.Queries {
 				// The first query of the period may follow an invalidation from before it.
-				if queries += n; n > int((outage-grace)/localTTL)+1+traffic.Invalidations[row] {
+				queries += n
+				if n > int((outage-grace)/localTTL)+1+traffic.Invalidations[row] {
 					t.Errorf("row %d: %d queries for %d invalidations", row, n, traffic.Invalidations[row])
 				}
 			}

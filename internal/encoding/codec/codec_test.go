@@ -54,7 +54,8 @@ func TestReaderReadsToTheEnd(t *testing.T) {
 	if second := r.Bytes("second", 1); string(first) != "ab" || string(second) != "c" || r.End() != nil {
 		t.Errorf("read %q and %q with error %v, want ab and c", first, second, r.Err)
 	}
-	if r = (Reader{Rest: b}); r.Bytes("too long", 1) != nil || r.Err == nil {
+	r = (Reader{Rest: b})
+	if r.Bytes("too long", 1) != nil || r.Err == nil {
 		t.Error("Bytes accepted a length above the maximum")
 	}
 }

@@ -237,7 +237,8 @@ func randomOperation(r *rand.Rand) operation {
 	case Increment:
 		o.key, o.ttl, o.integer, o.delta = randomText(r, 100), ttl, uint8(r.Uint32()), randomNumber(r)
 	case SetMany, SetManyIfUnchanged:
-		if o.ttl = ttl; kind == SetManyIfUnchanged {
+		o.ttl = ttl
+		if kind == SetManyIfUnchanged {
 			o.oldVersion, o.since = randomNumber(r), randomNumber(r)
 		}
 		for range r.IntN(5) {

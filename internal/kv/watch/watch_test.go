@@ -76,7 +76,8 @@ func (r *fixture) watch(keys ...string) (next func(want string)) {
 		}
 		synctest.Wait()
 		got := "nothing"
-		if requested = len(batches) == 0; !requested {
+		requested = len(batches) == 0
+		if !requested {
 			got = <-batches
 		}
 		if got != want {

@@ -68,7 +68,8 @@ func TestReportedCheckpointsAreBounded(t *testing.T) {
 	if err := decode(b, &r); err != nil {
 		t.Fatal(err)
 	}
-	if logs = r.Stats.Logs; len(logs) != MaxPartitions+1 || len(logs[0].Checkpoints) != fsm.MaxCheckpoints {
+	logs = r.Stats.Logs
+	if len(logs) != MaxPartitions+1 || len(logs[0].Checkpoints) != fsm.MaxCheckpoints {
 		t.Errorf("the report has %d logs, the first with %d checkpoints; want %d and %d",
 			len(logs), len(logs[0].Checkpoints), MaxPartitions+1, fsm.MaxCheckpoints)
 	}

@@ -23,7 +23,8 @@ func TestRecordsLoseNoField(t *testing.T) {
 	want := golden.Sample[[]monitor.Problem]()
 	want[0].NodeID = ""
 	var stats Stats
-	if stats.SetProblems(want); !reflect.DeepEqual(stats.PublicProblems(), want) {
+	stats.SetProblems(want)
+	if !reflect.DeepEqual(stats.PublicProblems(), want) {
 		t.Errorf("the problems arrive as %+v, want %+v", stats.PublicProblems(), want)
 	}
 }

@@ -15,7 +15,8 @@ import (
 func newLargeWorld(t *testing.T, members int) *world {
 	w := newWorld(t)
 	for i, name := range strings.Split("abcdefghijklmnopqrstuvwxyz0123456789", "")[:members] {
-		if w.start(name); i >= 5 {
+		w.start(name)
+		if i >= 5 {
 			w.servers[i].Suffrage = raft.Nonvoter
 		}
 	}
@@ -46,13 +47,15 @@ func TestNonVoterLearnsChangesInTime(t *testing.T) {
 		w := newLargeWorld(t, 30)
 		rowOfB := func() Row { return w.nodes["z"].tracker.Table().Row(w.nodes["b"].ID()) }
 		for range 3 * Interval / tickInterval {
-			if w.wait(tickInterval); time.Since(rowOfB().LastSeen) > Interval+tickInterval {
+			w.wait(tickInterval)
+			if time.Since(rowOfB().LastSeen) > Interval+tickInterval {
 				t.Errorf("a healthy member was last seen %v ago", time.Since(rowOfB().LastSeen))
 			}
 		}
 		w.do("kill", []string{"b"})
 		for passed := Interval; passed <= 8*Interval; passed += Interval {
-			if w.wait(Interval); rowOfB().Silence < passed-2*Interval {
+			w.wait(Interval)
+			if rowOfB().Silence < passed-2*Interval {
 				t.Errorf("%v after its death, a member has been silent for %v", passed, rowOfB().Silence)
 			}
 		}

@@ -54,7 +54,8 @@ func interruptions(start *world, voters string, change func(*world, *node)) map[
 		w.reachingOnly(a, "a"+first, w.replicate)
 		for i := range w.nodes {
 			n := &w.nodes[i]
-			if n.leader = ""; strings.Contains(first, n.ID.Name()) {
+			n.leader = ""
+			if strings.Contains(first, n.ID.Name()) {
 				n.log = a.log // Raft also sends a removed member its removal
 			}
 		}
@@ -62,7 +63,8 @@ func interruptions(start *world, voters string, change func(*world, *node)) map[
 		worlds[steps] = w
 
 		elected := w.clone()
-		if elected.campaign(elected.node("c")); !elected.node("c").leads() {
+		elected.campaign(elected.node("c"))
+		if !elected.node("c").leads() {
 			continue
 		}
 		for _, second := range subsets("bdxy") {

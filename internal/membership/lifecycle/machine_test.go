@@ -38,7 +38,8 @@ func newSubject(seeds string, voters ...transport.NodeID) *subject {
 		cfg.Cluster, s.LastLog = 7, protocol.LogPosition{Index: 5, Term: 1}
 	}
 	s.Machine = New(s.clock, cfg, nil)
-	if s.send(Start{}); len(voters) > 0 {
+	s.send(Start{})
+	if len(voters) > 0 {
 		s.send(Tick{})
 		s.wait(electionGracePeriod)
 	}

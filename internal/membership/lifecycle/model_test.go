@@ -267,7 +267,8 @@ func (w *world) converge(h *hasher, known map[uint64]bool) error {
 			return fmt.Errorf("heal; wait: %w", err)
 		}
 		key := h.sum(w)
-		if visited = append(visited, key); known[key] || w.isSettled() {
+		visited = append(visited, key)
+		if known[key] || w.isSettled() {
 			for _, key := range visited {
 				known[key] = true
 			}
@@ -459,7 +460,8 @@ func (h *hasher) add(v reflect.Value) {
 	case reflect.String:
 		h.buf = append(append(h.buf, v.String()...), 0)
 	case reflect.Bool:
-		if h.buf = append(h.buf, 0); v.Bool() {
+		h.buf = append(h.buf, 0)
+		if v.Bool() {
 			h.buf[len(h.buf)-1] = 1
 		}
 	case reflect.Int, reflect.Int64:

@@ -62,7 +62,8 @@ func (w *world) send(n *node, id transport.NodeID) *node {
 // runRaft gives a node's replica one turn: it leads, follows or campaigns.
 func (w *world) runRaft(n *node) {
 	if !n.leads() && !w.reach(n, n.leader).leads() {
-		if n.leader = ""; n.running && !n.has(paused) {
+		n.leader = ""
+		if n.running && !n.has(paused) {
 			w.campaign(n)
 		}
 	}
@@ -113,7 +114,8 @@ func (w *world) replicate(l *node) bool {
 	acks := 0
 	for _, id := range l.log.members {
 		if n := w.send(l, id); n != nil && n.term <= l.term {
-			if n.log, n.term, n.leader = l.log, l.term, l.ID; slices.Contains(l.log.voters, id) {
+			n.log, n.term, n.leader = l.log, l.term, l.ID
+			if slices.Contains(l.log.voters, id) {
 				acks++
 			}
 		}

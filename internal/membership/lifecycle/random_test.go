@@ -114,7 +114,8 @@ func (h *randomHistory) leader() *node {
 	for range 4 {
 		n := h.pick()
 		to := n.ID.Name() + h.subset(0.7)
-		if h.reachingOnly(n, to, func(n *node) bool { h.campaign(n); return true }); n.leads() {
+		h.reachingOnly(n, to, func(n *node) bool { h.campaign(n); return true })
+		if n.leads() {
 			h.logf("%s elect %s", to, n.ID.Name())
 			return n
 		}

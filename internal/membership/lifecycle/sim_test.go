@@ -153,7 +153,8 @@ func (w *world) reach(n *node, id transport.NodeID) *node {
 // start starts a new process. Only a data directory survives from the previous one.
 func (w *world) start(n *node) {
 	w.kill(n)
-	if n.running = true; !n.durable || n.ID.Incarnation() == 0 {
+	n.running = true
+	if !n.durable || n.ID.Incarnation() == 0 {
 		n.reincarnate(0)
 	}
 	n.splitBrain, n.duplicateSeen, n.votingDisabled = nil, time.Time{}, n.log.last.Index > 0
@@ -328,21 +329,24 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 		to, outcome := w.dial(n, addr)
 		r := Response{Addr: addr, Outcome: outcome}
 		if n.policy.Elastic && slices.Contains(p.Seeds, addr) && outcome != Refused && outcome != Foreign {
-			if p.Listing[addr] = ""; to != nil {
+			p.Listing[addr] = ""
+			if to != nil {
 				p.Listing[addr] = to.ID.Name()
 			}
 		}
 		switch {
 		case addr == n.ID.Name() || to == n:
 			p.FoundSelf = p.FoundSelf || slices.Contains(p.Seeds, addr)
-			if r.Outcome = Taken; addr == n.ID.Name() {
+			r.Outcome = Taken
+			if addr == n.ID.Name() {
 				continue
 			}
 		case outcome == Silent, outcome == Refused && w.node(addr) != nil && w.node(addr).running:
 			n.missed += addr
 		case to == nil:
 		case to.ID.Name() != addr && slices.Contains(names(n.log.members), addr):
-			if r.Outcome = Taken; members && !slices.Contains(addrs, to.ID.Name()) {
+			r.Outcome = Taken
+			if members && !slices.Contains(addrs, to.ID.Name()) {
 				addrs = append(addrs, to.ID.Name())
 			}
 		default:

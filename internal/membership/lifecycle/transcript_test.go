@@ -192,7 +192,8 @@ func (s *script) doNode(verb, name string, args []string) {
 			s.node(name).log, s.node(name).leader = n.log, ""
 		}
 	case "recover":
-		if s.step(n, ForceRecovery{}); n.result != nil {
+		s.step(n, ForceRecovery{})
+		if n.result != nil {
 			s.finishRound(n)
 		}
 	case "explain":
@@ -310,7 +311,8 @@ func (s *script) summarize() {
 			c += fmt.Sprintf(" in %v, voters %v, writes %v", n.cluster, n.log.voters, writeNumbers(n.log.writes))
 		}
 		if n.running {
-			if groups[c] = append(groups[c], n.ID); len(groups[c]) == 1 {
+			groups[c] = append(groups[c], n.ID)
+			if len(groups[c]) == 1 {
 				conditions = append(conditions, c)
 			}
 		}

@@ -192,12 +192,14 @@ func (m *model) trace(through int, last state) (events []string) {
 	for ; ; through = int(m.parent[through]) {
 		from, found := m.states[through], ""
 		m.events(&from, func(e event, next *state) {
-			if m.checkSplitBrain(next); *next == last && found == "" {
+			m.checkSplitBrain(next)
+			if *next == last && found == "" {
 				found = m.describe(e)
 			}
 		})
 		events = append(events, found)
-		if last = from; through == 0 {
+		last = from
+		if through == 0 {
 			slices.Reverse(events)
 			return events
 		}
@@ -209,7 +211,8 @@ func (m *model) trace(through int, last state) (events []string) {
 // some seeds are absent from its configuration.
 func (m *model) checkSplitBrain(s *state) (violation string) {
 	m.dropEmptyClusters(s)
-	if s.split = s.split && s.clusters[2].voters != 0; s.split || s.clusters[2].voters == 0 {
+	s.split = s.split && s.clusters[2].voters != 0
+	if s.split || s.clusters[2].voters == 0 {
 		return ""
 	}
 	var leading, withFullMajority nodes // sets of cluster indexes, not of nodes

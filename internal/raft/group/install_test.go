@@ -302,7 +302,8 @@ func TestAppendDoesNotCommitLaterEntries(t *testing.T) {
 		Entries:           []*raft.Log{entryAt(7)},
 		LeaderCommitIndex: 9,
 	}
-	if b.intercept(req); req.LeaderCommitIndex != 7 || req.PrevLogEntry != 6 {
+	b.intercept(req)
+	if req.LeaderCommitIndex != 7 || req.PrevLogEntry != 6 {
 		t.Errorf("after an append of entry 7: LeaderCommitIndex = %d, want 7", req.LeaderCommitIndex)
 	}
 }
@@ -329,7 +330,8 @@ func TestAppendOfCompactedEntries(t *testing.T) {
 		for i := c.after + 1; i <= c.to; i++ {
 			req.Entries = append(req.Entries, entryAt(i))
 		}
-		if b.intercept(req); req.PrevLogEntry != c.wantPrev || len(req.Entries) != c.wantLen ||
+		b.intercept(req)
+		if req.PrevLogEntry != c.wantPrev || len(req.Entries) != c.wantLen ||
 			c.wantLen > 0 && req.Entries[c.wantLen-1].Index != c.to {
 			t.Errorf("%s: append was wrongly normalized to %d entries after entry %d", name, len(req.Entries),
 				req.PrevLogEntry)
@@ -377,7 +379,8 @@ func TestIncomingSnapshotTakesFreeMemoryBack(t *testing.T) {
 	if got := b.group.State.Local.Limit(); got > free-800_000 {
 		t.Errorf("Local.Limit() = %d with %d bytes free, want 800,000 left for the snapshot", got, free)
 	}
-	if in.Cancel(); b.group.State.Local.Limit() != free {
+	in.Cancel()
+	if b.group.State.Local.Limit() != free {
 		t.Errorf("node-local data may use %d bytes after the transfer, want %d", b.group.State.Local.Limit(), free)
 	}
 }

@@ -119,7 +119,8 @@ func newTestLeader(t *testing.T, number uint16) *testLeader {
 	}
 	id.Incarnation = node.Incarnation
 	id.SetCluster(7)
-	if l.Replica, err = g.Start(id, node.Pool); err != nil {
+	l.Replica, err = g.Start(id, node.Pool)
+	if err != nil {
 		t.Fatal(err)
 	}
 	l.log.logStore = l.raftLog.logStore
@@ -318,7 +319,8 @@ func TestLeaderStepsDownWhileTasksOfItsPreviousTermHang(t *testing.T) {
 		l.elect()
 		l.Leadership.gate.closed.Store(true)
 		for start := time.Now(); l.IsLeader(); time.Sleep(100 * time.Millisecond) {
-			if _ = l.commit(); time.Since(start) > 8*time.Second {
+			_ = l.commit()
+			if time.Since(start) > 8*time.Second {
 				t.Fatal("the leader has rejected every entry for 8 s")
 			}
 		}

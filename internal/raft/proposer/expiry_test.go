@@ -98,7 +98,8 @@ func TestExpiryKeepsUpWithWrites(t *testing.T) {
 				func(reason command.Rejection) { t.Errorf("unexpected rejection: %v", reason) })
 		}
 		for range batches {
-			if <-applied; b.expired.Load() > initial {
+			<-applied
+			if b.expired.Load() > initial {
 				t.Fatalf("the backlog has grown from %d to %d entries", initial, b.expired.Load())
 			}
 		}

@@ -107,7 +107,8 @@ func TestLeaderBacksOffAfterRejectedBatch(t *testing.T) {
 		attempts := 0
 		n := &fakeNode{
 			apply: func([]byte) error {
-				if attempts++; attempts == 1000 {
+				attempts++
+				if attempts == 1000 {
 					cancel() // a leader that never sleeps would keep the fake clock from advancing
 				}
 				return raft.ErrLeadershipTransferInProgress

@@ -40,7 +40,8 @@ func newTarget(t *testing.T) *target {
 	c.LocalID, c.Logger, c.ShutdownOnRemove = raft.ServerID(a.LocalAddr()), hclog.NewNullLogger(), false
 	store := raft.NewInmemStore()
 	var err error
-	if a.raft, err = raft.NewRaft(c, emptyFSM{}, store, store, raft.NewInmemSnapshotStore(), a.Transport); err != nil {
+	a.raft, err = raft.NewRaft(c, emptyFSM{}, store, store, raft.NewInmemSnapshotStore(), a.Transport)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if err := a.raft.BootstrapCluster(

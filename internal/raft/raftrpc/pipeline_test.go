@@ -103,7 +103,8 @@ func TestPipelineDepthIsLimited(t *testing.T) {
 				sent <- i
 			}
 		}()
-		if synctest.Wait(); len(sent) != pipelineDepth {
+		synctest.Wait()
+		if len(sent) != pipelineDepth {
 			t.Errorf("%d requests in flight, want %d", len(sent), pipelineDepth)
 		}
 		for range sent {
@@ -154,7 +155,8 @@ func TestPipelineShutsDownAfterFailure(t *testing.T) {
 func TestPipelineShutsDownWithTransport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _ := pipelineTo(t, new(network), accept)
-		if _ = p.transport.Close(); !p.isClosed() || len(p.transport.Commits.pipelines) > 0 {
+		_ = p.transport.Close()
+		if !p.isClosed() || len(p.transport.Commits.pipelines) > 0 {
 			t.Error("the pipeline outlived its transport")
 		}
 	})

@@ -54,8 +54,9 @@ func TestFollowerWaitsForLogSpace(t *testing.T) {
 		var got []string
 		b.fakeRaft(t, func(m any) (any, error) {
 			q := m.(*raft.AppendEntriesRequest)
-			if got = append(got, fmt.Sprintf("%d entries after %d, committed %d", len(q.Entries), q.PrevLogEntry,
-				q.LeaderCommitIndex)); len(got) == 1 {
+			got = append(got, fmt.Sprintf("%d entries after %d, committed %d", len(q.Entries), q.PrevLogEntry,
+				q.LeaderCommitIndex))
+			if len(got) == 1 {
 				// Simulate applying and compacting.
 				time.AfterFunc(100*time.Millisecond, func() { full.Store(false) })
 			}

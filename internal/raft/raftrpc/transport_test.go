@@ -294,7 +294,8 @@ func TestCountFitting(t *testing.T) {
 		"64 entries that fit":   {appendOf(repeated(64, maxData/64)...), math.MaxInt64, 64},
 		"one entry on its own ": {appendOf(0), 0, 1},
 	} {
-		if c.q.Entries = c.q.Entries[:countFitting(c.q.Entries, c.limit)]; len(c.q.Entries) != c.want {
+		c.q.Entries = c.q.Entries[:countFitting(c.q.Entries, c.limit)]
+		if len(c.q.Entries) != c.want {
 			t.Errorf("%s: countFitting() = %d, want %d", name, len(c.q.Entries), c.want)
 		}
 		if size := len(appendRequest{testCluster, c.q}.AppendTo(nil)); len(c.q.Entries) > 1 && size > rpc.MaxBody {

@@ -21,7 +21,8 @@ type crashingStore struct {
 var errCrashed = errors.New("crashed")
 
 func (s *crashingStore) Set(key, value []byte) error {
-	if s.writes--; s.writes < 0 {
+	s.writes--
+	if s.writes < 0 {
 		return errCrashed
 	}
 	return s.StableStore.Set(key, value)
@@ -29,7 +30,8 @@ func (s *crashingStore) Set(key, value []byte) error {
 
 func (s *crashingStore) SetUint64(key []byte, n uint64) error {
 	if string(key) != logstore.TermKey { // Raft panics if that write fails
-		if s.writes--; s.writes < 0 {
+		s.writes--
+		if s.writes < 0 {
 			return errCrashed
 		}
 	}
@@ -53,7 +55,8 @@ func requestVote(t *testing.T, log raft.LogStore, stable raft.StableStore, candi
 		RPCHeader: raft.RPCHeader{ProtocolVersion: c.ProtocolVersion, Addr: []byte(candidate)},
 		Term:      term, LastLogIndex: last, LastLogTerm: 1,
 	}, &response)
-	if err = errors.Join(err, r.Shutdown().Error()); err != nil {
+	err = errors.Join(err, r.Shutdown().Error())
+	if err != nil {
 		t.Fatal(err)
 	}
 	return response.Granted

@@ -328,7 +328,8 @@ func TestLargeRequestIsRejectedAtItsFirstFrame(t *testing.T) {
 				if err := <-large.result; !errors.As(err, &rejected) || rejected.Code != c.want {
 					t.Errorf("got %v, want code %d", err, c.want)
 				}
-				if small.await(t); time.Since(start) > maxQueueDelay || !slices.Equal(in.numbers(), []int{2}) {
+				small.await(t)
+				if time.Since(start) > maxQueueDelay || !slices.Equal(in.numbers(), []int{2}) {
 					t.Errorf("received requests %v after %v, want [2] within maxQueueDelay",
 						in.numbers(), time.Since(start))
 				}
@@ -406,7 +407,8 @@ func TestSlowlySentRequestClosesConnection(t *testing.T) {
 		nc, _ := dialRaw(t, n)
 		start := time.Now()
 		_, err := nc.Write(firstFrame(1, 1, 1<<20))
-		if synctest.Wait(); b.memory.Load() < 1<<20 {
+		synctest.Wait()
+		if b.memory.Load() < 1<<20 {
 			t.Fatal("the request was not admitted")
 		}
 		for err == nil && time.Since(start) <= stallTimeout+checkInterval {
@@ -414,7 +416,8 @@ func TestSlowlySentRequestClosesConnection(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 			_, err = nc.Write(fragmentFrame(1, 100))
 		}
-		if synctest.Wait(); err == nil || b.memory.Load() != 0 {
+		synctest.Wait()
+		if err == nil || b.memory.Load() != 0 {
 			t.Errorf("after %v, Write returned %v with %d bytes charged; want an error and 0",
 				time.Since(start), err, b.memory.Load())
 		}

@@ -410,7 +410,8 @@ func TestPartialRequestClosesConnection(t *testing.T) {
 		go func() { _, _ = nc.Write(append(helloOf(1, "a"), frame[:MaxBody/2]...)) }()
 		_, err = io.Copy(io.Discard, nc)
 		took := time.Since(start)
-		if synctest.Wait(); err != nil || b.memory.Load() > 0 {
+		synctest.Wait()
+		if err != nil || b.memory.Load() > 0 {
 			t.Errorf("%d bytes are still charged: %v", b.memory.Load(), err)
 		}
 		if took > (maxPartialChecks+1)*checkInterval {

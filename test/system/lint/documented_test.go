@@ -80,7 +80,8 @@ func TestDocumentAnchors(t *testing.T) {
 		text, err := os.ReadFile(file)
 		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
 			target := file
-			if checked++; m[1] != "" {
+			checked++
+			if m[1] != "" {
 				target = filepath.Join(filepath.Dir(file), m[1])
 			}
 			if !anchorsOf(t, target)[m[2]] {

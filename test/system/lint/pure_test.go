@@ -73,7 +73,8 @@ func findLifecycleImpurities(f *ast.File) (found []finding) {
 	for _, spec := range f.Imports {
 		importPath, _ := strconv.Unquote(spec.Path.Value)
 		names, ok := lifecycleImports[importPath]
-		if allowed[path.Base(importPath)] = names; !ok || spec.Name != nil {
+		allowed[path.Base(importPath)] = names
+		if !ok || spec.Name != nil {
 			found = append(found, finding{spec.Pos(), "imports " + importPath})
 		}
 	}

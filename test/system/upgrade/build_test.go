@@ -17,7 +17,8 @@ var root, programs string
 
 func TestMain(m *testing.M) {
 	var err error
-	if root, err = filepath.Abs("../../.."); err == nil {
+	root, err = filepath.Abs("../../..")
+	if err == nil {
 		programs, err = os.MkdirTemp("", "upgrade")
 	}
 	if err != nil {

@@ -56,7 +56,8 @@ func newCluster(t *testing.T, nodes int, onDisk bool) *cluster {
 	must(t, err)
 	for _, addr := range addrs {
 		n := &node{addr: addr}
-		if c.nodes = append(c.nodes, n); onDisk {
+		c.nodes = append(c.nodes, n)
+		if onDisk {
 			n.dir = t.TempDir()
 		}
 	}

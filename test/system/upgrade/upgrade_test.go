@@ -73,7 +73,8 @@ func (c *cluster) roll(random *rand.Rand, start func(release, ...*node), to rele
 		}
 		start(to, n)
 		step(nodes[:i+1], nodes[i+1:])
-		if c.check(n); len(c.written()) == before {
+		c.check(n)
+		if len(c.written()) == before {
 			c.t.Fatal("no background write succeeded")
 		}
 	}
@@ -108,7 +109,8 @@ func TestEarlierReleases(t *testing.T) {
 	if len(refs) == 0 {
 		// The suffix sorts candidates before their release.
 		tags, err := run(root, "git", "-c", "versionsort.suffix=-", "tag", "--list", "--sort=version:refname", "v1.*")
-		if refs = strings.Fields(tags); err != nil || len(refs) == 0 {
+		refs = strings.Fields(tags)
+		if err != nil || len(refs) == 0 {
 			t.Skip("the repository has no tag of a release")
 		}
 		refs = slices.Compact([]string{refs[0], refs[len(refs)-1]})
@@ -283,7 +285,8 @@ func TestChangedEntryCostIsDetected(t *testing.T) {
 	c.start(older, c.nodes[:2]...)
 	c.run(build("costly", checkout, bug), c.nodes[2])
 	c.eventually(func() error {
-		if c.fill(c.nodes[0], 100); c.compare(c.nodes[0]) == nil {
+		c.fill(c.nodes[0], 100)
+		if c.compare(c.nodes[0]) == nil {
 			return fmt.Errorf("the hashes are equal after %d keys", len(c.written()))
 		}
 		return nil
