@@ -1,6 +1,6 @@
 // Package golden checks encodings against the bytes that earlier releases wrote. Each package's testdata/v1
-// directory holds those of protocol version 1, and is frozen. To record the file of a new message or format in
-// the next release's directory:
+// directory holds those of protocol version 1, and is frozen from v1.0.0. To record the file of a new message or
+// format in the next release's directory:
 //
 //	go test ./internal/transport/rpc -run Golden -record-golden
 package golden
@@ -24,7 +24,7 @@ import (
 
 var record = flag.Bool("record-golden", false, "write the golden files that are missing")
 
-const advice = "the format is frozen, and this breaks compatibility; see docs/design/protocol-versions.md"
+const advice = "this changes a format, which is allowed only before v1.0.0; see docs/design/protocol-versions.md"
 
 // unreleased is the directory in testdata that receives new golden files. See docs/design/publishing.md.
 const unreleased = "v1.1"
