@@ -14,14 +14,15 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// This file searches for faults in rule 11. The chaos harness reaches no fallback, because its database never fails.
+// This file searches for fallbacks that are staler than fallback.go allows. The chaos harness reaches no fallback,
+// because its database never fails. The search accepts any error of a read; fallback_test.go checks those.
 
 const (
 	numRows = 40
 	rowTTL  = 150 * time.Second
 	// maxQuery is the time of the slowest query.
 	maxQuery = 1500 * ms
-	// maxFailover is the time after a crash in which an invalidation may not wait for the other nodes.
+	// maxFailover is the time after a crash in which an invalidation might return before the others have it.
 	maxFailover = 6 * time.Second
 )
 
@@ -31,17 +32,27 @@ var errNoUser = errors.New("user not found")
 // Two nodes read and change rows at random. The third crashes twice between a commit and its invalidation, and each
 // time, the database then goes down. See [search.check] for what must hold.
 //
-// Six seeds cover each kind of expiry with the crash of a follower and of the leader. IMDGO_SOAK=1 runs 300.
+// Six seeds cover each kind of expiry with the crash of a follower and of the leader. IMDGO_SOAK=1 runs 300. A seed
+// does not fix the order of the goroutines, so repeat one that has failed with -count.
 func TestFallbacksDuringRandomOutages(t *testing.T) {
 	testtier.Long(t)
 	seeds := 6
 	if testtier.IsSoak() {
 		seeds = 300
 	}
+	runs, fallbacks := 0, 0
 	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			run(t, 3, func(f *fixture) { newSearch(f, seed).run() })
+			run(t, 3, func(f *fixture) {
+				s := newSearch(f, seed)
+				s.run()
+				runs++
+				fallbacks += s.fallbacks
+			})
 		})
+	}
+	if runs == seeds && fallbacks == 0 { // a single seed can have none
+		t.Error("no read has fallen back on a row whose invalidation was lost")
 	}
 }
 
@@ -232,8 +243,8 @@ func (s *search) run() {
 		s.crashAfterCommits()
 		s.serve(0, 20*time.Second)
 		s.db.setDown(true)
-		s.serve(50*time.Second, 110*time.Second)
-		for range 4 { // the database flaps
+		s.serve(70*time.Second, 110*time.Second) // beyond the minute
+		for range 4 {                            // the database flaps
 			s.db.setDown(false)
 			s.serve(0, 3*time.Second)
 			s.db.setDown(true)
@@ -243,9 +254,6 @@ func (s *search) run() {
 		s.serve(30*time.Second, 40*time.Second)
 	}
 	s.calls.Wait()
-	if s.fallbacks == 0 {
-		s.Error("no read has fallen back on a row whose invalidation was lost")
-	}
 }
 
 // serve starts 20 reads per second, and a change about every 6 s, for a random time between the limits.
@@ -293,7 +301,7 @@ func (s *search) change() {
 	s.mu.Lock()
 	healthyAt := s.crashedAt.Add(maxFailover)
 	s.mu.Unlock()
-	time.Sleep(time.Until(healthyAt))
+	time.Sleep(time.Until(healthyAt)) // until then, the other node may still serve the old row
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
