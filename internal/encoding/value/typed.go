@@ -48,7 +48,7 @@ func (e Encoding) Transcode(b []byte) ([]byte, error) {
 	return content, nil
 }
 
-// Encoding returns Raw for a string or []byte without a marshaler or a codec, and Msgpack otherwise.
+// Encoding returns Raw for a string or []byte that is not opaque, and Msgpack otherwise.
 func (p *Plan) Encoding() Encoding {
 	if p.class == classString || (p.class == classBytes && p.elem.typ == byteType) {
 		return Raw
