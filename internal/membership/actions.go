@@ -79,8 +79,7 @@ func (d *driver) reportSearch(a lifecycle.Searching) {
 func (d *driver) searchStatus() string {
 	search := load(d.search.Load())
 	obstacle := load(d.cfg.Process.obstacle.Load())
-	isRejected := isRejection(obstacle.err) || load(d.rejection.Load()) != ""
-	if search.Advice == "" || isRejected {
+	if search.Advice == "" || isRejection(obstacle.err) {
 		return search.Text
 	}
 	return search.Text + "; " + search.Advice
