@@ -56,7 +56,7 @@ func TestNodesWithoutCommonSecretReportReason(t *testing.T) {
 				}
 				text := fmt.Sprint(waitReady(c, time.Second, "n3"))
 				if !strings.Contains(text, test.reason) || strings.Contains(text, "start any missing nodes") {
-					t.Errorf("WaitReady returns %s, want the reason %q, and no advice to start nodes", text, test.reason)
+					t.Errorf("WaitReady returns %s, want the reason %q and no advice", text, test.reason)
 				}
 				c.Kill("n3")
 				c.Start("n3", onlyOld)
