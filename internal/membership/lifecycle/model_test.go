@@ -50,6 +50,8 @@ var origins = []struct {
 	{"a third host replaces one", "new seeds=abc quorum=2; start ab; wait 9s; write a; kill b; start c; raft a; " +
 		"round a; skip 3s", 6},
 	{"only one host has a quorum of 1", "new seeds=ab; cluster ab; restart b quorum=1; wait 9s", 7},
+	{"hosts start with two lists", "new quorum=1; start a seeds=abc; start bcd seeds=bcd; round b; " +
+		"skip 3s; step ca; step aa", 5},
 	{"a name resolves late", "cluster ab; start x; wait 1s; route c x", 5},
 }
 
@@ -468,7 +470,7 @@ func (h *hasher) add(v reflect.Value) {
 		h.buf = binary.AppendVarint(h.buf, v.Int())
 	case reflect.Func:
 	case reflect.Map: // a quorum.Listing
-		for _, name := range letters("abc") {
+		for _, name := range letters("abcd") {
 			if responder := v.MapIndex(reflect.ValueOf(name)); responder.IsValid() {
 				h.buf = append(h.buf, name...)
 				h.add(responder)

@@ -58,11 +58,29 @@ func (l seedList) isSeed(p Peer) bool { return p.IsSeed || l.countSeeds(l.names,
 // must be a quorum of every seed list that this node or one of seen uses, because otherwise two lists could each
 // reach a quorum while the seeds are being changed.
 func (l seedList) hasQuorum(agreed, seen []Peer) bool {
-	self := []Peer{{ID: l.self, Seeds: l.names, Quorum: l.quorum, Status: Status{IsSeed: l.hasSelf}}}
-	agreed = slices.Concat(self, agreed)
-	return !slices.ContainsFunc(slices.Concat(self, seen), func(p Peer) bool {
+	agreed = l.withSelf(agreed)
+	return !slices.ContainsFunc(l.withSelf(seen), func(p Peer) bool {
 		return l.countSeeds(p.Seeds, agreed...) < p.Quorum
 	})
+}
+
+// mayCompete reports whether nodes with another seed list could bootstrap without this node and the agreed candidates.
+// hasQuorum does not rule that out, because a configured quorum can be less than a majority. But a competitor needs
+// more than half of the running nodes in its list, so it fails if half of them have agreed.
+//
+// known holds the addresses that were not silent in this node's poll. A node may run at any other.
+func (l seedList) mayCompete(agreed, candidates []Peer, known []string) bool {
+	declined := len(candidates) - len(agreed)
+	return slices.ContainsFunc(candidates, func(p Peer) bool {
+		unknown := len(p.Seeds) - quorum.Overlap(p.Seeds, known)
+		return !slices.Equal(p.Seeds, l.names) && declined+unknown > l.countSeeds(p.Seeds, l.withSelf(agreed)...)
+	})
+}
+
+// withSelf returns this node, followed by peers.
+func (l seedList) withSelf(peers []Peer) []Peer {
+	self := Peer{ID: l.self, Seeds: l.names, Quorum: l.quorum, Status: Status{IsSeed: l.hasSelf}}
+	return slices.Concat([]Peer{self}, peers)
 }
 
 // isListedMajority reports whether this node and the agreed nodes are a majority of those in the listing. A new

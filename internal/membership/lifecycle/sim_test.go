@@ -192,7 +192,8 @@ func (w *world) startMachine(n *node, previous *Machine) {
 
 func (w *world) seedAddrs(n *node) []string {
 	if n.dynamic {
-		return w.dns
+		addrs := slices.Concat(without(n.seeds, "dns:"), w.dns)
+		return slices.Compact(slices.Sorted(slices.Values(addrs)))
 	}
 	return n.seeds
 }

@@ -223,7 +223,7 @@ func (s *script) parseOptions(args []string) *options {
 		case "seeds":
 			o.seeds = letters(value)
 		case "dns":
-			o.seeds, o.dynamic, seeds.Quorum = []string{"dns:"}, true, number
+			o.seeds, o.dynamic, seeds.Quorum = append(o.seeds, "dns:"), true, number
 		case "quorum":
 			seeds.Quorum = number
 		case "voters":
