@@ -26,6 +26,7 @@ const (
 // search is the state of a node without a cluster.
 type search struct {
 	poll            *Polled   // held while the seeds are checked
+	hasPolled       bool      // a poll has ended, so survivor is known
 	isEarly         bool      // the last poll started within the admissionDelay of the process
 	ready           bool      // the last poll allowed a bootstrap
 	yields          int       // see maxYields
@@ -83,6 +84,7 @@ func (m *Machine) stepDiscovering(e Event) {
 		}
 		survivor, _ := s.find(func(r Peer) bool { return r.Cluster != 0 && s.isViable(r) })
 		m.search.poll = &e
+		m.search.hasPolled = true
 		m.search.survivor = survivor.ID.Name()
 		m.reportSearch(s)
 		m.emit(CheckSeeds{})

@@ -46,6 +46,7 @@ func (p *promise) isHeld() bool { return p.to != "" }
 func (m *Machine) handlePromise(q PromiseRequest) error {
 	self := m.cfg.Self.Name()
 	bootstrapper := q.Attempt.bootstrapper(q.From.ID)
+	isBootstrap := q.Attempt.NextIncarnation == 0
 	switch {
 	case m.cluster != 0:
 		return fmt.Errorf("%s already belongs to a cluster", self)
@@ -59,7 +60,9 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 		return fmt.Errorf("seed list mismatch: %s has %v, the request has %v", self, m.local.Seeds, q.From.Seeds)
 	case m.mustAwaitContact(): // the bootstrapper's own wait may be over
 		return fmt.Errorf("%s is waiting to rejoin its previous cluster", self)
-	case m.search.survivor != "" && q.Attempt.NextIncarnation == 0: // the bootstrapper may be unable to reach it
+	case isBootstrap && !m.search.hasPolled && !m.seeds().hasSameSeeds(q.From): // its list may omit a survivor
+		return fmt.Errorf("%s has yet to poll its own seeds", self)
+	case isBootstrap && m.search.survivor != "": // the bootstrapper may be unable to reach it
 		return fmt.Errorf("%s is waiting for the cluster of %s", self, m.search.survivor)
 	case slices.Contains(m.ignored, bootstrapper.Incarnation()):
 		return fmt.Errorf("%s excluded unresponsive node %s from bootstrap", self, q.From.ID.Name())

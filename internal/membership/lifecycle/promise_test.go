@@ -27,8 +27,10 @@ func TestPromiseIsExclusive(t *testing.T) {
 
 func TestPromiseNeedsCompatibleSeeds(t *testing.T) {
 	for seeds, want := range map[string]bool{"abxyz": false, "abc": true} {
+		s := newSubject("abcde")
+		s.round()
 		q := PromiseRequest{From: Peer{ID: a1, Seeds: letters(seeds)}}
-		expect(t, seeds, first[Reply](newSubject("abcde").send(q)).Err == nil, want)
+		expect(t, seeds, first[Reply](s.send(q)).Err == nil, want)
 	}
 }
 
