@@ -41,8 +41,9 @@ func validOrNone(id transport.NodeID) transport.NodeID {
 }
 
 func (d *driver) peerOf(h *Header) lifecycle.Peer {
+	policy := d.cfg.policyFor(h.Seeds, h.BootstrapQuorum)
 	return lifecycle.Peer{ID: h.id(), Cluster: h.Cluster, Replaced: h.ReplacedClusters, Seeds: h.Seeds,
-		Quorum: d.cfg.policyFor(h.Seeds, h.BootstrapQuorum).BootstrapQuorum}
+		Quorum: policy.BootstrapQuorum, Dynamic: policy.Dynamic}
 }
 
 func (d *driver) bootstrap(c lifecycle.Configuration) error {

@@ -42,7 +42,7 @@ type attempt struct {
 	Attempt
 	candidates []Peer         // the nodes without a cluster, whose promises it requests
 	listing    quorum.Listing // from the poll that started the attempt
-	known      []string       // the addresses that were not silent in that poll; only for a bootstrap
+	poll       *Polled        // that poll, if the attempt is a bootstrap
 	recovery
 }
 
@@ -177,8 +177,7 @@ func (m *Machine) considerBootstrap(s *survey) {
 	m.trackSurvivor(s)
 	mayMissCluster := m.search.survivorMayRecover(m.now) || m.mayBeBlocked(s) || m.isNewlyListed()
 	hasQuorum := m.seeds().hasQuorum(candidates, candidates) && m.seeds().isListedMajority(candidates, s.Listing)
-	known := s.knownAddrs()
-	m.search.ready = hasQuorum && !mayMissCluster && !m.seeds().mayCompete(candidates, candidates, known)
+	m.search.ready = hasQuorum && !mayMissCluster && !m.seeds().mayCompete(candidates, candidates, s.Polled)
 	defers := slices.ContainsFunc(candidates, func(r Peer) bool {
 		return r.CanBootstrap && r.ID.Name() < m.cfg.Self.Name()
 	})
@@ -188,7 +187,7 @@ func (m *Machine) considerBootstrap(s *survey) {
 			Attempt:    Attempt{Number: m.lastAttempt},
 			candidates: candidates,
 			listing:    s.Listing,
-			known:      known,
+			poll:       s.Polled,
 		}
 		m.become(Bootstrapping, "a quorum of seeds has no cluster")
 		m.emit(RequestPromises{To: idsOf(candidates), Attempt: m.attempt.Attempt})
@@ -244,7 +243,7 @@ func (m *Machine) stepBootstrapping(e Event) {
 		m.abortAttempt(Discovering, "another node is bootstrapping")
 	case !m.seeds().hasQuorum(agreed, m.attempt.candidates) || !m.seeds().isListedMajority(agreed, m.attempt.listing):
 		m.abortAttempt(Discovering, "too few seeds have promised")
-	case m.seeds().mayCompete(agreed, m.attempt.candidates, m.attempt.known):
+	case m.seeds().mayCompete(agreed, m.attempt.candidates, m.attempt.poll):
 		m.abortAttempt(Discovering, "too few seeds of another list have promised")
 	default:
 		m.bootstrap(agreed)

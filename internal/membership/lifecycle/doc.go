@@ -60,8 +60,8 @@
 //
 // Seeds are elastic if they come from DNS, or are a static list with a configured quorum. A quorum of those is also a
 // majority of the listed nodes. An address that refuses connections counts as having no node, but not during the first
-// 8 s of a process, when a network policy may be the cause. While lists differ, a bootstrap also needs half of the
-// nodes that may run in each of the others.
+// 8 s of a process, when a network policy may be the cause. While static lists differ, a bootstrap also needs half of
+// the nodes that may run in each of the other lists.
 //
 // # Loss of the quorum
 //

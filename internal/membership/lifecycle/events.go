@@ -15,6 +15,7 @@ type Peer struct {
 	Replaced []transport.ClusterID // the clusters that Cluster was recovered from
 	Seeds    []string              // its seed list
 	Quorum   int                   // its bootstrap quorum
+	Dynamic  bool                  // its seed list includes a DNS name
 
 	Status
 	Zone         string

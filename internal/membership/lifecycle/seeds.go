@@ -64,16 +64,29 @@ func (l seedList) hasQuorum(agreed, seen []Peer) bool {
 	})
 }
 
-// mayCompete reports whether nodes with another seed list could bootstrap without this node and the agreed candidates.
-// hasQuorum does not rule that out, because a configured quorum can be less than a majority. But a competitor needs
-// more than half of the running nodes in its list, so it fails if half of them have agreed.
+// mayCompete reports whether nodes with another static list could bootstrap without this node and the agreed
+// candidates. hasQuorum does not rule that out, because a configured quorum can be less than a majority. But a
+// competitor needs more than half of the running nodes in its list, so it fails if half of them have agreed.
 //
-// known holds the addresses that were not silent in this node's poll. A node may run at any other.
-func (l seedList) mayCompete(agreed, candidates []Peer, known []string) bool {
-	declined := len(candidates) - len(agreed)
+// A list with a DNS name needs no such check: its nodes need a majority of the DNS response instead.
+func (l seedList) mayCompete(agreed, candidates []Peer, poll *Polled) bool {
+	mayJoinCompetitor := func(addr string) bool {
+		r := poll.at(addr)
+		hasDeclined := slices.Contains(idsOf(candidates), r.ID) && !slices.Contains(idsOf(agreed), r.ID)
+		isUnknown := r.Outcome == Silent && addr != l.self.Name() // also if this node has not polled it
+		return hasDeclined || isUnknown
+	}
 	return slices.ContainsFunc(candidates, func(p Peer) bool {
-		unknown := len(p.Seeds) - quorum.Overlap(p.Seeds, known)
-		return !slices.Equal(p.Seeds, l.names) && declined+unknown > l.countSeeds(p.Seeds, l.withSelf(agreed)...)
+		if p.Dynamic || slices.Equal(p.Seeds, l.names) {
+			return false
+		}
+		others := 0
+		for _, addr := range p.Seeds {
+			if mayJoinCompetitor(addr) {
+				others++
+			}
+		}
+		return others > l.countSeeds(p.Seeds, l.withSelf(agreed)...)
 	})
 }
 

@@ -198,6 +198,17 @@ func (w *world) seedAddrs(n *node) []string {
 	return n.seeds
 }
 
+// listedAddrs returns the addresses that may appear in n's [Polled.Listing].
+func (w *world) listedAddrs(n *node) []string {
+	switch {
+	case n.dynamic:
+		return w.dns
+	case n.policy.Elastic:
+		return n.seeds
+	}
+	return nil
+}
+
 func (w *world) observe(n *node, next Event) Observed {
 	o := Observed{
 		Leader: n.leader, Members: n.log.members, Voters: n.log.voters, HasState: !n.has(noState),
@@ -220,7 +231,7 @@ func describe(n *node, from transport.NodeID) Peer {
 	s := n.machine.Status()
 	return Peer{
 		ID: n.ID, Cluster: n.cluster, Replaced: n.log.replaced, Seeds: n.seeds, Quorum: n.policy.BootstrapQuorum,
-		Protocol: protocol.Newest, Status: s, Leader: n.leader, Voters: n.log.voters,
+		Dynamic: n.dynamic, Protocol: protocol.Newest, Status: s, Leader: n.leader, Voters: n.log.voters,
 		LastLog: n.log.last, KnowsSender: slices.Contains(n.log.members, from), Durable: n.durable,
 		OutOfService: n.has(noState),
 	}
@@ -329,7 +340,7 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 		addr := addrs[i]
 		to, outcome := w.dial(n, addr)
 		r := Response{Addr: addr, Outcome: outcome}
-		if n.policy.Elastic && slices.Contains(p.Seeds, addr) && outcome != Refused && outcome != Foreign {
+		if slices.Contains(w.listedAddrs(n), addr) && outcome != Refused && outcome != Foreign {
 			p.Listing[addr] = ""
 			if to != nil {
 				p.Listing[addr] = to.ID.Name()

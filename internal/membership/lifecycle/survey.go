@@ -42,17 +42,6 @@ func (s *survey) find(match func(Peer) bool) (Peer, bool) {
 
 func (s *survey) any(match func(Peer) bool) bool { return len(s.peers(match)) > 0 }
 
-// knownAddrs returns this node's address, and those that were not silent.
-func (s *survey) knownAddrs() []string {
-	addrs := []string{s.cfg.Self.Name()}
-	for _, r := range s.Responses {
-		if r.Outcome != Silent {
-			addrs = append(addrs, r.Addr)
-		}
-	}
-	return addrs
-}
-
 func (s *survey) followsOwnLeader(r Peer) bool { return r.Cluster == s.cluster && r.Leader != "" }
 
 func (s *survey) followsOtherLeader(r Peer) bool {
