@@ -47,6 +47,7 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 	self := m.cfg.Self.Name()
 	bootstrapper := q.Attempt.bootstrapper(q.From.ID)
 	isBootstrap := q.Attempt.NextIncarnation == 0
+	mayHaveSurvivor := !m.search.hasPolled || m.search.survivorMayRecover(m.now)
 	switch {
 	case m.cluster != 0:
 		return fmt.Errorf("%s already belongs to a cluster", self)
@@ -60,10 +61,10 @@ func (m *Machine) handlePromise(q PromiseRequest) error {
 		return fmt.Errorf("seed list mismatch: %s has %v, the request has %v", self, m.local.Seeds, q.From.Seeds)
 	case m.mustAwaitContact(): // the bootstrapper's own wait may be over
 		return fmt.Errorf("%s is waiting to rejoin its previous cluster", self)
-	case isBootstrap && !m.search.hasPolled && !m.seeds().hasSameSeeds(q.From): // its list may omit a survivor
-		return fmt.Errorf("%s has yet to poll its own seeds", self)
 	case isBootstrap && m.search.survivor != "": // the bootstrapper may be unable to reach it
 		return fmt.Errorf("%s is waiting for the cluster of %s", self, m.search.survivor)
+	case isBootstrap && mayHaveSurvivor && !m.seeds().hasSameSeeds(q.From): // the bootstrapper may not list it
+		return fmt.Errorf("%s has yet to rule out a cluster among its own seeds", self)
 	case slices.Contains(m.ignored, bootstrapper.Incarnation()):
 		return fmt.Errorf("%s excluded unresponsive node %s from bootstrap", self, q.From.ID.Name())
 	}
