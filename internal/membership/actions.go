@@ -96,10 +96,15 @@ func (d *driver) pollSeeds(ctx context.Context, also []string) ([]string, pollRe
 }
 
 func (d *driver) polled(ctx context.Context, seeds []string, p pollResult) lifecycle.Polled {
-	e := lifecycle.Polled{Seeds: seeds, FoundSelf: slices.ContainsFunc(seeds, func(addr string) bool {
+	self := slices.IndexFunc(seeds, func(addr string) bool {
 		isAlias := p.responses[addr].Incarnation == d.metadata.Incarnation || errors.Is(p.errors[addr], rpc.ErrSelf)
 		return addr == d.metadata.Name || (isAlias && d.cfg.Seeds.IsLocal(ctx, addr))
-	})}
+	})
+	if self >= 0 && seeds[self] != d.metadata.Name {
+		alias := seeds[self]
+		d.cfg.Process.alias.Store(&alias)
+	}
+	e := lifecycle.Polled{Seeds: seeds, FoundSelf: self >= 0}
 	for addr, r := range p.responses {
 		peer := d.peerOf(&r.Header)
 		peer.Status = r.Status
@@ -193,7 +198,7 @@ func (d *driver) pollMembers(ctx context.Context, also []string) lifecycle.Polle
 	e := d.polled(ctx, seeds, p)
 	for _, row := range d.health.Table().Rows {
 		if row.IsVoter() {
-			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: validOrNone(row.ID()),
+			e.Voters = append(e.Voters, lifecycle.VoterHealth{ID: validOrNone(row.ID()), Alias: row.Alias,
 				Silence: row.Silence, HasRefused: d.cfg.Pool.HasRefused(row.ID())})
 		}
 	}

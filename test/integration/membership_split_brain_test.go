@@ -126,6 +126,32 @@ func TestDeadJobsDoNotAffectQuorumInDNSMode(t *testing.T) {
 	})
 }
 
+// DNS lists the pods by IP address, but they advertise host names. They are seeds nonetheless, so none of them gives up
+// on the others during a network partition.
+func TestPodsListedByAliasSurviveAPartition(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		dns := new(fakeResolver)
+		dns.set("shop", pods(1, 3)...)
+		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers("dns:shop"),
+			imdgo.WithResolver(dns), imdgo.WithMinInstances(3), imdgo.WithDeadMemberTimeout(15*time.Second)))
+		for i, addr := range pods(1, 3) {
+			name := fmt.Sprintf("node-%d.shop", i)
+			dns.set(name, addr)
+			c.Start(addr, imdgo.WithAdvertiseAddr(name))
+		}
+		c.WaitReady()
+		ok(t, c.Node(pod(1)).Cache.Set("k", "v"))
+		time.Sleep(2 * time.Second) // until each pod has received the health table
+		c.Isolate(pod(1))
+		c.Isolate(pod(2))
+		time.Sleep(time.Minute)
+		c.Heal()
+		c.WaitReady()
+		wantGet(t, "k", "v", c.Nodes()...)
+	})
+}
+
 // All pods close, and a job without a DNS record keeps running. The next pods join it, at the same
 // addresses or at new ones.
 func TestNewPodsJoinSurvivingJob(t *testing.T) {

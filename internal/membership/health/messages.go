@@ -38,6 +38,7 @@ type memberRecord struct {
 	Release  string `msgpack:"release"`
 	Protocol uint8  `msgpack:"protocol"`
 	Zone     string `msgpack:"zone"`
+	Alias    string `msgpack:"alias"`
 	Durable  bool   `msgpack:"durable"`
 	Budget   int64  `msgpack:"budget"`
 	Used     int64  `msgpack:"used"`
@@ -100,6 +101,7 @@ func (r *Row) record() memberRecord {
 		Release:     r.Version,
 		Protocol:    r.Protocol,
 		Zone:        r.Zone,
+		Alias:       r.Alias,
 		Durable:     r.Durable,
 		Budget:      r.BudgetBytes,
 		Used:        r.UsedBytes,
@@ -141,6 +143,7 @@ func (m *memberRecord) row() Row {
 		},
 		Protocol:    m.Protocol,
 		Zone:        m.Zone,
+		Alias:       m.Alias,
 		Durable:     m.Durable,
 		Health:      m.Health,
 		SlowReason:  m.SlowReason,

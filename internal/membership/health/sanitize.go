@@ -90,10 +90,11 @@ func sanitizeStruct(v reflect.Value) {
 	case *MemberInfo: // these strings end up in logs and on terminals
 		s.Release = transport.Sanitize(s.Release)
 		s.Zone = transport.Sanitize(s.Zone)
+		s.Alias = transport.Sanitize(s.Alias)
 		s.State = transport.Sanitize(s.State)
 	case *memberRecord:
 		s.Mismatches = s.Mismatches[:min(len(s.Mismatches), MaxPartitions+1)]
-		for _, text := range []*string{&s.ID, &s.Error, &s.Release, &s.Zone, &s.State, &s.SlowReason} {
+		for _, text := range []*string{&s.ID, &s.Error, &s.Release, &s.Zone, &s.Alias, &s.State, &s.SlowReason} {
 			*text = transport.Sanitize(*text)
 		}
 	case *ReplicaStats:

@@ -67,6 +67,7 @@ type node struct {
 	result  Event  // the machine has yet to see it
 
 	started       time.Time // of the process
+	alias         string    // the seed address that last led to it, if that is not its name
 	duplicateSeen time.Time
 	splitBrain    []transport.ClusterID
 	missed        string // the addresses that the network hid from its last poll
@@ -353,6 +354,9 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 			if addr == n.ID.Name() {
 				continue
 			}
+			if slices.Contains(p.Seeds, addr) {
+				n.alias = addr
+			}
 		case outcome == Silent, outcome == Refused && w.node(addr) != nil && w.node(addr).running:
 			n.missed += addr
 		case to == nil:
@@ -377,6 +381,9 @@ func (w *world) poll(n *node, also []string, members bool) Polled {
 				n.refused = with(n.refused, id)
 			} else if outcome != Silent {
 				n.refused = without(n.refused, id)
+			}
+			if voter := w.node(id.Name()); voter != nil {
+				v.Alias = voter.alias
 			}
 			v.HasRefused = slices.Contains(n.refused, id)
 			p.Voters = append(p.Voters, v)

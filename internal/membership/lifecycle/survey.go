@@ -307,8 +307,12 @@ func (s *survey) isGone(v VoterHealth) bool {
 	}
 }
 
+// isNonSeed reports whether the seeds list a voter neither by its name nor by an alias that may still lead to it.
 func (s *survey) isNonSeed(v VoterHealth) bool {
-	return !slices.Contains(s.local.SeedAddrs, v.ID.Name())
+	r := s.at(v.Alias)
+	isReused := r.Outcome == Taken || r.Outcome == Foreign || (r.Outcome == Responded && r.ID != v.ID)
+	hasListedAlias := slices.Contains(s.local.SeedAddrs, v.Alias) && (v.ID == s.cfg.Self || !isReused)
+	return !slices.Contains(s.local.SeedAddrs, v.ID.Name()) && !hasListedAlias
 }
 
 // hasLostAddress reports whether another process has the address of a voter.
