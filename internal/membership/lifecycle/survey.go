@@ -307,12 +307,28 @@ func (s *survey) isGone(v VoterHealth) bool {
 	}
 }
 
-// isNonSeed reports whether the seeds list a voter neither by its name nor by an alias that may still lead to it.
+// isNonSeed reports whether the seeds list a voter neither by its name nor by an alias.
 func (s *survey) isNonSeed(v VoterHealth) bool {
-	r := s.at(v.Alias)
-	isReused := r.Outcome == Taken || r.Outcome == Foreign || (r.Outcome == Responded && r.ID != v.ID)
-	hasListedAlias := slices.Contains(s.local.SeedAddrs, v.Alias) && (v.ID == s.cfg.Self || !isReused)
+	hasListedAlias := slices.Contains(s.local.SeedAddrs, v.Alias) && !s.hasLostAlias(v)
 	return !slices.Contains(s.local.SeedAddrs, v.ID.Name()) && !hasListedAlias
+}
+
+// hasLostAlias reports whether the alias of a voter may lead to another node by now.
+func (s *survey) hasLostAlias(v VoterHealth) bool {
+	claimsAlias := func(other VoterHealth) bool {
+		return other.ID.Name() != v.ID.Name() && (other.ID.Name() == v.Alias || other.Alias == v.Alias)
+	}
+	if v.Alias == s.cfg.Self.Name() || slices.ContainsFunc(s.Voters, claimsAlias) {
+		return true
+	}
+	switch r := s.at(v.Alias); r.Outcome {
+	case Taken: // the outcome of this node's own alias
+		return v.ID != s.cfg.Self
+	case Responded:
+		return r.ID != v.ID
+	default:
+		return r.Outcome == Foreign
+	}
 }
 
 // hasLostAddress reports whether another process has the address of a voter.
