@@ -169,7 +169,9 @@ func (m *Machine) stepFollowing(e Event) {
 		m.advanceRole(e.ClockKnown)
 	case Polled:
 		m.inSeeds = m.inSeeds || e.FoundSelf
-		m.emit(CatchUp{Leader: leader})
+		if !m.isVoter() {
+			m.emit(CatchUp{Leader: leader})
+		}
 	case CaughtUp:
 		m.role.caughtUp = e.OK
 		if e.OK {
@@ -201,18 +203,28 @@ func (m *Machine) advanceRole(clockKnown bool) {
 			m.role.lastSettings = m.now
 			m.emit(CompareSettings{Leader: leader})
 		}
+		m.lookUpSelf()
 	default:
-		// Only seeds vote and count toward a recovery, and DNS may list this node late, or under another name.
-		m.inSeeds = m.inSeeds || slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name())
-		isUnlisted := !m.inSeeds && !m.cfg.AnyMayVote
-		if isUnlisted {
-			startTimer(&m.role.lastSelfLookup, m.now)
-		}
-		if isUnlisted && m.since(m.role.lastSelfLookup) >= selfLookupInterval {
-			m.role.lastSelfLookup = m.now
-			m.poll()
-		} else {
+		isPolling := m.lookUpSelf()
+		if !isPolling {
 			m.emit(CatchUp{Leader: leader})
 		}
 	}
+}
+
+// lookUpSelf polls the seeds now and then, until one leads to this node. It reports whether it has started a poll.
+// Much depends on whether a node is a seed, and DNS may list it late, or under another name.
+func (m *Machine) lookUpSelf() bool {
+	m.inSeeds = m.inSeeds || slices.Contains(m.local.SeedAddrs, m.cfg.Self.Name())
+	isUnlisted := !m.inSeeds && !m.cfg.AnyMayVote
+	if !isUnlisted {
+		return false
+	}
+	startTimer(&m.role.lastSelfLookup, m.now)
+	if m.since(m.role.lastSelfLookup) < selfLookupInterval {
+		return false
+	}
+	m.role.lastSelfLookup = m.now
+	m.poll()
+	return true
 }
