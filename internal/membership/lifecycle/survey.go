@@ -326,8 +326,8 @@ func (s *survey) hasLostAlias(v VoterHealth) bool {
 		return v.ID != s.cfg.Self
 	case Responded:
 		return r.ID != v.ID
-	default:
-		return r.Outcome == Foreign
+	default: // a voter that responds would do so at its alias too
+		return r.Outcome == Foreign || v.Silence == 0
 	}
 }
 
