@@ -276,20 +276,21 @@ func TestSplitBrainAfterRecoverDoesNotMerge(t *testing.T) {
 			append(opts,
 				imdgotest.WithCacheOptions(imdgo.WithLogger(slog.New(slog.NewTextHandler(log,
 					&slog.HandlerOptions{Level: slog.LevelError})))))...)
-		minority, majority := []string{"n1", "n2"}, []string{"n3", "n4", "n5"}
+		leader, f := c.Leader(), c.Followers() // Recover needs the newest log, which the leader has
+		minority, majority := []string{leader.Name, f[0].Name}, []string{f[1].Name, f[2].Name, f[3].Name}
 		c.Partition(minority, majority)
 		time.Sleep(10 * time.Second)
-		ok(t, c.Node("n1").Cache.Cluster().Recover(ctx))
-		ok(t, c.Node("n1").Cache.Set("k", "few"))
-		ok(t, c.Node("n3").Cache.Set("k", "many"))
-		ok(t, c.Node("n2").Cache.WaitReady(ctx))
+		ok(t, leader.Cache.Cluster().Recover(ctx))
+		ok(t, leader.Cache.Set("k", "few"))
+		ok(t, f[1].Cache.Set("k", "many"))
+		ok(t, f[0].Cache.WaitReady(ctx))
 		if n := log.count("belongs to another cluster"); n > 0 {
 			t.Errorf("%d errors before the clusters meet", n)
 		}
 		c.Heal()
 		time.Sleep(time.Minute)
-		wantGet(t, "k", "few", c.Node("n1"), c.Node("n2"))
-		wantGet(t, "k", "many", c.Node("n3"), c.Node("n4"), c.Node("n5"))
+		wantGet(t, "k", "few", leader, f[0])
+		wantGet(t, "k", "many", f[1], f[2], f[3])
 		if n := log.count("belongs to another cluster"); n < 2 || n > 12 { // on each side of up to six pairs
 			t.Errorf("%d errors about another cluster:\n%s", n, log)
 		}
