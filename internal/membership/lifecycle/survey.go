@@ -42,6 +42,11 @@ func (s *survey) find(match func(Peer) bool) (Peer, bool) {
 
 func (s *survey) any(match func(Peer) bool) bool { return len(s.peers(match)) > 0 }
 
+// respondsAtSeed reports whether one of this node's seeds leads to r.
+func (s *survey) respondsAtSeed(r Peer) bool {
+	return slices.ContainsFunc(s.Seeds, func(addr string) bool { return s.at(addr).ID == r.ID })
+}
+
 func (s *survey) followsOwnLeader(r Peer) bool { return r.Cluster == s.cluster && r.Leader != "" }
 
 func (s *survey) followsOtherLeader(r Peer) bool {
