@@ -94,7 +94,7 @@ func Open(path, addr, clusterName, release string) (*Dir, error) {
 	if err != nil {
 		return nil, fmt.Errorf("resolving data directory path: %w", err)
 	}
-	if err := os.MkdirAll(path, 0o700); err != nil {
+	if err := create(path, Sync); err != nil {
 		return nil, fmt.Errorf("creating data directory: %w", err)
 	}
 	lock, err := lockDirectory(path, lockTimeout)
@@ -110,6 +110,27 @@ func Open(path, addr, clusterName, release string) (*Dir, error) {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
+}
+
+// create creates a directory and its missing ancestors. It syncs the parent of each new one, or a power failure could
+// lose the directory with all its synced files.
+func create(path string, sync func(dir string) error) error {
+	parent := filepath.Dir(path)
+	_, err := os.Stat(path)
+	if !errors.Is(err, fs.ErrNotExist) || parent == path {
+		return os.MkdirAll(path, 0o700) // fails unless it is a directory
+	}
+	if err := create(parent, sync); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(path, 0o700); err != nil {
+		return err
+	}
+	err = sync(parent)
+	if e, ok := errors.AsType[*fs.PathError](err); ok && e.Op == "open" {
+		return nil // a process may be allowed to write to a directory that it cannot read
+	}
+	return err
 }
 
 // Close releases the directory for other processes.

@@ -1,8 +1,11 @@
 package datadir
 
 import (
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -196,5 +199,31 @@ func TestCheckIgnoresInodeOfClosedFile(t *testing.T) {
 	}
 	if err := d.Check(); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestCreateSyncsTheParentOfEachNewDirectory(t *testing.T) {
+	root := t.TempDir()
+	path := filepath.Join(root, "a", "b")
+	var synced []string
+	for range 2 { // the second call creates nothing
+		err := create(path, func(dir string) error {
+			synced = append(synced, dir)
+			return nil
+		})
+		if want := []string{root, filepath.Dir(path)}; err != nil || !slices.Equal(synced, want) {
+			t.Fatalf("synced %q with the error %v, want %q", synced, err, want)
+		}
+	}
+}
+
+func TestCreateSkipsOnlyAParentThatCannotBeOpened(t *testing.T) {
+	for op, want := range map[string]error{"open": nil, "sync": fs.ErrPermission} {
+		err := create(filepath.Join(t.TempDir(), "a"), func(dir string) error {
+			return &fs.PathError{Op: op, Path: dir, Err: fs.ErrPermission}
+		})
+		if !errors.Is(err, want) {
+			t.Errorf("if %s fails, the error is %v, want %v", op, err, want)
+		}
 	}
 }
