@@ -87,13 +87,22 @@ func (w *typedWalk) visit(p *Plan) error {
 	if p.isOpaque() {
 		return nil
 	}
-	if content, ok := text(token); ok && p.class == classByteArray && len(content) != p.typ.Len() {
+	if content, ok := text(token); ok && !p.acceptsBytes(len(content)) {
 		return p.mismatchError(start, fmt.Sprintf("%d bytes", len(content)))
 	}
 	if n, ok := newNumber(token); ok && !n.fits(p, w.inKey) {
 		return p.mismatchError(start, n.String())
 	}
 	return nil
+}
+
+// acceptsBytes reports whether n bytes may be decoded into the type. msgpack would pad an array, and would fill a list
+// of byte enums without their methods.
+func (p *Plan) acceptsBytes(n int) bool {
+	if p.class == classByteArray {
+		return n == p.typ.Len()
+	}
+	return p.class != classSlice && p.class != classArray
 }
 
 // acceptsNil reports whether nil is a valid encoding for the type. A marshaler may encode its zero value as

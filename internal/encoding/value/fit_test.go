@@ -164,6 +164,12 @@ func TestDecodeRejectsListsOfAnotherLength(t *testing.T) {
 	rejects[[1]int](t, 5, "")
 }
 
+// msgpack would take the bytes for their numbers, which another release may have assigned differently.
+func TestDecodeRejectsBytesForAListOfEnums(t *testing.T) {
+	rejects[[]scope](t, []byte{1}, "cannot decode 1 bytes")
+	rejects[[3]scope](t, []byte{1}, "cannot decode 1 bytes")
+}
+
 // Merging two keys would lose an entry.
 func TestDecodeRejectsMapKeysThatCouldBecomeEqual(t *testing.T) {
 	rejects[map[float64]int](t, map[any]int{1: 1, 1.0: 2}, "cannot decode 1 into type float64")
