@@ -31,17 +31,17 @@ type tableRecord struct {
 
 // memberRecord is a [Row] on the wire. It omits LastSeen, which the receiver derives from Silent by its own clock.
 type memberRecord struct {
-	ID       string `msgpack:"id"`
-	IsVoter  bool   `msgpack:"isVoter"`
-	IsLeader bool   `msgpack:"isLeader"`
-	State    string `msgpack:"state"`
-	Release  string `msgpack:"release"`
-	Protocol uint8  `msgpack:"protocol"`
-	Zone     string `msgpack:"zone"`
-	Alias    string `msgpack:"alias"`
-	Durable  bool   `msgpack:"durable"`
-	Budget   int64  `msgpack:"budget"`
-	Used     int64  `msgpack:"used"`
+	ID       string   `msgpack:"id"`
+	IsVoter  bool     `msgpack:"isVoter"`
+	IsLeader bool     `msgpack:"isLeader"`
+	State    string   `msgpack:"state"`
+	Release  string   `msgpack:"release"`
+	Protocol uint8    `msgpack:"protocol"`
+	Zone     string   `msgpack:"zone"`
+	Aliases  []string `msgpack:"aliases"`
+	Durable  bool     `msgpack:"durable"`
+	Budget   int64    `msgpack:"budget"`
+	Used     int64    `msgpack:"used"`
 
 	Health      Health        `msgpack:"health"`
 	Error       string        `msgpack:"error"`
@@ -101,7 +101,7 @@ func (r *Row) record() memberRecord {
 		Release:     r.Version,
 		Protocol:    r.Protocol,
 		Zone:        r.Zone,
-		Alias:       r.Alias,
+		Aliases:     r.Aliases,
 		Durable:     r.Durable,
 		Budget:      r.BudgetBytes,
 		Used:        r.UsedBytes,
@@ -143,7 +143,7 @@ func (m *memberRecord) row() Row {
 		},
 		Protocol:    m.Protocol,
 		Zone:        m.Zone,
-		Alias:       m.Alias,
+		Aliases:     m.Aliases,
 		Durable:     m.Durable,
 		Health:      m.Health,
 		SlowReason:  m.SlowReason,

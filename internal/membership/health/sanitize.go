@@ -24,6 +24,8 @@ const (
 	maxMapBytes = 100 << 10
 	// bytesPerMap is the approximate size of one map's statistics, excluding its name.
 	bytesPerMap = 250
+	// maxAliases is the maximum number of aliases of a node. It may have a static seed, and a few addresses in DNS.
+	maxAliases = 8
 	// MaxPartitions is the maximum number of partitions.
 	MaxPartitions = 32
 )
@@ -69,6 +71,15 @@ func sanitize(v reflect.Value) {
 	}
 }
 
+// SanitizeAliases bounds the aliases that another node has sent, and makes them printable. It modifies its argument.
+func SanitizeAliases(aliases []string) []string {
+	aliases = aliases[:min(len(aliases), maxAliases)]
+	for i, alias := range aliases {
+		aliases[i] = transport.Sanitize(alias)
+	}
+	return aliases
+}
+
 func sanitizeStruct(v reflect.Value) {
 	switch s := v.Addr().Interface().(type) {
 	case *time.Time:
@@ -90,11 +101,12 @@ func sanitizeStruct(v reflect.Value) {
 	case *MemberInfo: // these strings end up in logs and on terminals
 		s.Release = transport.Sanitize(s.Release)
 		s.Zone = transport.Sanitize(s.Zone)
-		s.Alias = transport.Sanitize(s.Alias)
+		s.Aliases = SanitizeAliases(s.Aliases)
 		s.State = transport.Sanitize(s.State)
 	case *memberRecord:
 		s.Mismatches = s.Mismatches[:min(len(s.Mismatches), MaxPartitions+1)]
-		for _, text := range []*string{&s.ID, &s.Error, &s.Release, &s.Zone, &s.Alias, &s.State, &s.SlowReason} {
+		s.Aliases = SanitizeAliases(s.Aliases)
+		for _, text := range []*string{&s.ID, &s.Error, &s.Release, &s.Zone, &s.State, &s.SlowReason} {
 			*text = transport.Sanitize(*text)
 		}
 	case *ReplicaStats:

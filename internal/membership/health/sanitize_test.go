@@ -124,3 +124,16 @@ func TestStatesAreSanitized(t *testing.T) {
 		}
 	}
 }
+
+func TestAliasesAreBoundedAndPrintable(t *testing.T) {
+	sent, want := slices.Repeat([]string{"a\nb"}, 100), slices.Repeat([]string{"a.b"}, maxAliases)
+	b, _ := msgpack.Marshal(map[string]any{"aliases": sent})
+	var report Report
+	if err := decode(b, &report); err != nil || !slices.Equal(report.Aliases, want) {
+		t.Errorf("aliases in a report = %q, %v; want %q", report.Aliases, err, want)
+	}
+	var record memberRecord
+	if err := decode(b, &record); err != nil || !slices.Equal(record.Aliases, want) {
+		t.Errorf("aliases in a table = %q, %v; want %q", record.Aliases, err, want)
+	}
+}

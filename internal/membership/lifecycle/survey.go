@@ -314,19 +314,19 @@ func (s *survey) isGone(v VoterHealth) bool {
 
 // isNonSeed reports whether the seeds list a voter neither by its name nor by an alias.
 func (s *survey) isNonSeed(v VoterHealth) bool {
-	hasListedAlias := slices.Contains(s.local.SeedAddrs, v.Alias) && !s.hasLostAlias(v)
-	return !slices.Contains(s.local.SeedAddrs, v.ID.Name()) && !hasListedAlias
+	isListed := func(alias string) bool { return slices.Contains(s.local.SeedAddrs, alias) && !s.hasLostAlias(v, alias) }
+	return !slices.Contains(s.local.SeedAddrs, v.ID.Name()) && !slices.ContainsFunc(v.Aliases, isListed)
 }
 
-// hasLostAlias reports whether the alias of a voter may lead to another node by now.
-func (s *survey) hasLostAlias(v VoterHealth) bool {
+// hasLostAlias reports whether an alias of a voter may lead to another node by now.
+func (s *survey) hasLostAlias(v VoterHealth, alias string) bool {
 	claimsAlias := func(other VoterHealth) bool {
-		return other.ID.Name() != v.ID.Name() && (other.ID.Name() == v.Alias || other.Alias == v.Alias)
+		return other.ID.Name() != v.ID.Name() && (other.ID.Name() == alias || slices.Contains(other.Aliases, alias))
 	}
-	if v.Alias == s.cfg.Self.Name() || slices.ContainsFunc(s.Voters, claimsAlias) {
+	if alias == s.cfg.Self.Name() || slices.ContainsFunc(s.Voters, claimsAlias) {
 		return true
 	}
-	switch r := s.at(v.Alias); r.Outcome {
+	switch r := s.at(alias); r.Outcome {
 	case Taken: // the outcome of this node's own alias
 		return v.ID != s.cfg.Self
 	case Responded:
