@@ -30,7 +30,7 @@ type Response struct {
 // VoterHealth is a voter's row in the health table.
 type VoterHealth struct {
 	ID      transport.NodeID
-	Aliases []string      // its addresses among its seeds, other than its name
+	Aliases []string      // the last that it has reported; they may be stale
 	Silence time.Duration // 0 if it responds
 	// HasRefused is set if its address has refused a connection since it last responded. The address of a pod that is
 	// being deleted does so only briefly, and then falls silent.
