@@ -24,8 +24,8 @@ const (
 	maxMapBytes = 100 << 10
 	// bytesPerMap is the approximate size of one map's statistics, excluding its name.
 	bytesPerMap = 250
-	// maxAliases is the maximum number of aliases of a node. It may have a static seed, and a few addresses in DNS.
-	maxAliases = 8
+	// maxAliases is the maximum number of aliases of a node: a static seed, and an address in DNS.
+	maxAliases = 2
 	// MaxPartitions is the maximum number of partitions.
 	MaxPartitions = 32
 )

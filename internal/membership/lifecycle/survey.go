@@ -312,24 +312,16 @@ func (s *survey) isGone(v VoterHealth) bool {
 	}
 }
 
-// listedAddrs returns those addresses of a voter that the seeds list: its name, its aliases, or both.
-func (s *survey) listedAddrs(v VoterHealth) []string {
-	isUnlisted := func(addr string) bool { return !slices.Contains(s.local.SeedAddrs, addr) }
-	return slices.DeleteFunc(append([]string{v.ID.Name()}, v.Aliases...), isUnlisted)
-}
-
 // isNonSeed reports whether the seeds list a voter neither by its name nor by an alias.
 func (s *survey) isNonSeed(v VoterHealth) bool {
-	leadsToVoter := func(addr string) bool { return addr == v.ID.Name() || !s.hasLostAlias(v, addr) }
-	return !slices.ContainsFunc(s.listedAddrs(v), leadsToVoter)
+	isListed := func(alias string) bool { return slices.Contains(s.local.SeedAddrs, alias) && !s.hasLostAlias(v, alias) }
+	return !slices.Contains(s.local.SeedAddrs, v.ID.Name()) && !slices.ContainsFunc(v.Aliases, isListed)
 }
 
 // hasLostAlias reports whether an alias of a voter may lead to another node by now.
 func (s *survey) hasLostAlias(v VoterHealth, alias string) bool {
 	claimsAlias := func(other VoterHealth) bool {
-		// A voter with several listed addresses may have got this one from a stale record.
-		isOnlyListing := slices.Equal(s.listedAddrs(other), []string{alias})
-		return other.ID.Name() != v.ID.Name() && (other.ID.Name() == alias || isOnlyListing)
+		return other.ID.Name() != v.ID.Name() && (other.ID.Name() == alias || slices.Contains(other.Aliases, alias))
 	}
 	if alias == s.cfg.Self.Name() || slices.ContainsFunc(s.Voters, claimsAlias) {
 		return true
