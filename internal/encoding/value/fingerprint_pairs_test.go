@@ -151,7 +151,7 @@ var places = []place{
 	{name: "as_array", typeOf: func(v variant) reflect.Type { return v.asArray }},
 	{name: "embedded", typeOf: func(v variant) reflect.Type { return v.embedded }},
 	{name: "element", typeOf: func(v variant) reflect.Type { return reflect.SliceOf(v.typ) }},
-	{name: "map element", typeOf: func(v variant) reflect.Type { return reflect.MapOf(reflect.TypeFor[label](), v.typ) }},
+	{name: "map element", typeOf: mapOf},
 	{name: "map key", typeOf: setOf},
 	{name: "exported field of a marshaler", typeOf: func(v variant) reflect.Type { return v.viaJSON }},
 	{name: "unexported field of a marshaler", typeOf: func(v variant) reflect.Type { return v.option }},
@@ -164,6 +164,8 @@ func fieldWithTag(tag reflect.StructTag) func(variant) reflect.Type {
 		return reflect.StructOf([]reflect.StructField{{Name: "Model", Type: v.typ, Tag: tag}})
 	}
 }
+
+func mapOf(v variant) reflect.Type { return reflect.MapOf(reflect.TypeFor[label](), v.typ) }
 
 func setOf(v variant) reflect.Type {
 	if !v.typ.Comparable() {

@@ -314,7 +314,9 @@ func (s *survey) isGone(v VoterHealth) bool {
 
 // isNonSeed reports whether the seeds list a voter neither by its name nor by an alias.
 func (s *survey) isNonSeed(v VoterHealth) bool {
-	isListed := func(alias string) bool { return slices.Contains(s.local.SeedAddrs, alias) && !s.hasLostAlias(v, alias) }
+	isListed := func(alias string) bool {
+		return slices.Contains(s.local.SeedAddrs, alias) && !s.hasLostAlias(v, alias)
+	}
 	return !slices.Contains(s.local.SeedAddrs, v.ID.Name()) && !slices.ContainsFunc(v.Aliases, isListed)
 }
 

@@ -63,6 +63,7 @@ func (s *service) checkEntry(n *node, kind call.Kind) {
 	problem := n.awaitReady(maxRecovery)
 	r := n.do(kind, "before")
 	if problem != "" || r.Outcome != call.Done {
-		s.fail("failed change of the seeds of %s: %s: %s", s.title(), n.name, cmp.Or(problem, r.Error, "the entry is lost"))
+		s.fail("failed change of the seeds of %s: %s: %s", s.title(), n.name,
+			cmp.Or(problem, r.Error, "the entry is lost"))
 	}
 }
