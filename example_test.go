@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log"
 	"log/slog"
+	"maps"
 	"net/http"
 	"os"
 	"os/signal"
@@ -48,9 +49,9 @@ func Example() {
 
 	fmt.Println(prices.GetOrLoad(ctx, "tea", queryPrice)) // a miss loads it for all instances
 
-	ctx = context.WithoutCancel(ctx)
-	err = updatePrice(ctx, "tea", 4)                      // commit to your database, and then,
-	err = errors.Join(err, prices.Invalidate(ctx, "tea")) // even after an error, remove the old price everywhere
+	err = cache.AroundCommit(ctx, func(ctx context.Context) error { // removes the old price everywhere, after the commit
+		return errors.Join(updatePrice(ctx, "tea", 4), prices.Invalidate(ctx, "tea"))
+	})
 	if err != nil {
 		log.Print(err)
 		return
@@ -167,7 +168,61 @@ func ExampleCache_Get() {
 	// <nil> false
 }
 
-// A startup probe calls WaitReady with a short timeout.
+// The repository invalidates inside a transaction, which an outer layer commits.
+func ExampleCache_AroundCommit() {
+	cache := newCache()
+	defer cache.Close()
+	prices, _ := imdgo.OpenMap[string, int](cache, "prices")
+
+	type txKey struct{}
+	committed := map[string]int{"tea": 3}
+	query := func(ctx context.Context, item string) (int, error) {
+		if tx, ok := ctx.Value(txKey{}).(map[string]int); ok {
+			return tx[item], nil
+		}
+		return committed[item], nil
+	}
+	inTransaction := func(ctx context.Context, f func(context.Context) error) error {
+		return cache.AroundCommit(ctx, func(ctx context.Context) error {
+			tx := maps.Clone(committed)
+			if err := f(context.WithValue(ctx, txKey{}, tx)); err != nil {
+				return err
+			}
+			committed = tx
+			return nil
+		})
+	}
+	show := func(ctx context.Context, who string) {
+		price, _ := prices.GetOrLoad(ctx, "tea", query)
+		fmt.Println(who, price)
+	}
+
+	err := inTransaction(context.Background(), func(ctx context.Context) error {
+		ctx.Value(txKey{}).(map[string]int)["tea"] = 4
+		err := prices.Invalidate(ctx, "tea")
+		show(ctx, "the transaction reads")
+		show(context.Background(), "another request reads")
+		return err
+	})
+	show(context.Background(), "after the commit, all read")
+	fmt.Println(err)
+	// Output:
+	// the transaction reads 4
+	// another request reads 3
+	// after the commit, all read 4
+	// <nil>
+}
+
+func ExampleCache_WaitToServe() {
+	cache := newCache()
+	defer cache.Close()
+	_, _ = imdgo.OpenMap[string, string](cache, "sessions", imdgo.Authoritative()) // first: it makes the wait stricter
+
+	fmt.Println(cache.WaitToServe(context.Background())) // after an error, exit
+	// Output: <nil>
+}
+
+// A test calls WaitReady with a short timeout.
 func ExampleCache_WaitReady() {
 	cache := newCache()
 	defer cache.Close()
@@ -209,8 +264,8 @@ func ExampleCache_Stats() {
 	// 1 hit, 1 miss
 }
 
-// A server closes its cache on SIGINT and SIGTERM, once the open requests have finished. If they do not
-// finish in time, it exits without Close.
+// A server closes its cache on SIGINT and SIGTERM, once the open requests have finished. Its database writes use
+// AroundCommit, so Close is safe even if they do not finish in time.
 func ExampleCache_Close() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -220,12 +275,7 @@ func ExampleCache_Close() {
 	}
 	defer cache.Close()
 
-	wait, cancelWait := context.WithTimeout(ctx, 2*time.Minute)
-	defer cancelWait()
-	err = cache.WaitReady(wait)
-	if errors.Is(err, imdgo.ErrNoLeader) {
-		log.Print(err) // serve anyway: without a cluster, GetOrLoad works as a local cache
-	} else if err != nil {
+	if err := cache.WaitToServe(ctx); err != nil {
 		log.Print("not serving: ", err)
 		return
 	}
@@ -239,7 +289,7 @@ func ExampleCache_Close() {
 	drain, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	if err := server.Shutdown(drain); err != nil {
-		log.Fatal("draining requests: ", err) // skips Close, because a request may still commit
+		log.Print("draining requests: ", err)
 	}
 }
 

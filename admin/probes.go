@@ -4,11 +4,9 @@ import (
 	"context"
 	"fmt"
 	"net/http"
-	"time"
-)
 
-// probeTimeout bounds a probe that contacts other nodes.
-const probeTimeout = 2 * time.Second
+	"github.com/inelpandzic/imdgo/internal/manage"
+)
 
 // probe returns a handler that responds with 200 if check returns nil, and otherwise with 503 and the
 // reason.
@@ -19,7 +17,7 @@ func (h *handler) probe(check func(context.Context) error) func(http.ResponseWri
 			return invalid("invalid format %.40q: must be text or json", format)
 		}
 		// A caller that gives up sooner, as Kubernetes does by default, must not change what the check records.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), probeTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), manage.ProbeTimeout)
 		defer cancel()
 		status := http.StatusOK
 		reason := ""

@@ -85,8 +85,10 @@ func (l *loader) skipsCacheIn(outer *scope) bool {
 	return outer != nil && (outer.isPartitioned || !l.IsReplicated())
 }
 
-// skipsCache is skipsCacheIn for the scope of ctx.
-func (l *loader) skipsCache(ctx context.Context) bool { return l.skipsCacheIn(l.group.scopeOf(ctx)) }
+// skipsCache is skipsCacheIn for the scope of ctx, and is also true within AroundCommit.
+func (l *loader) skipsCache(ctx context.Context) bool {
+	return kv.InScope(ctx) || (l.skippingScopes().Load() != 0 && l.skipsCacheIn(l.group.scopeOf(ctx)))
+}
 
 // loadUncached serves a call that skips the cache. It calls the load function directly, in scope s, because even a
 // shared load may have read cached values.

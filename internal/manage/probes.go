@@ -3,6 +3,7 @@ package manage
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,8 +13,14 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 )
 
-// leaderTimeout is how long an instance waits for a leader before it serves as a local cache.
-const leaderTimeout = 2 * time.Minute
+const (
+	// ProbeTimeout bounds a probe that contacts other nodes.
+	ProbeTimeout = 2 * time.Second
+	// leaderTimeout is how long an instance waits for a leader before it serves as a local cache.
+	leaderTimeout = 2 * time.Minute
+	// startTimeout is how long AwaitStarted waits without a deadline, like the startup probes of our manifests.
+	startTimeout = 5 * time.Minute
+)
 
 // Probes decides whether an instance should receive its service's traffic. There is one per cache, because a program
 // may serve each probe with a handler of its own.
@@ -45,6 +52,37 @@ func (p *Probes) CheckStarted(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// AwaitStarted repeats [Probes.CheckStarted] until it succeeds. Its error never matches ErrNoLeader, after which
+// programs serve.
+func (p *Probes) AwaitStarted(ctx context.Context) error {
+	if p.store.IsClient() { // it has no local cache to serve from
+		return p.store.WaitReady(ctx)
+	}
+	if _, ok := ctx.Deadline(); !ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, startTimeout)
+		defer cancel()
+	}
+	if err := p.store.CheckUsable(ctx); err != nil {
+		return errs.Wrap("waiting to serve", "", err)
+	}
+	for {
+		probe, cancel := context.WithTimeout(ctx, ProbeTimeout)
+		err := p.CheckStarted(probe)
+		isFinal := err == nil || errors.Is(err, errs.ErrClosed)
+		if !isFinal {
+			<-probe.Done() // a check can fail early
+		}
+		cancel()
+		if isFinal {
+			return err
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("waiting to serve: %w: %v", errs.WithContext(ctx, errs.ErrTimeout), err)
+		}
+	}
 }
 
 // CheckReady is Readable if the probes are strict. Otherwise it also succeeds if [Probes.CheckStarted] does, and after
@@ -82,6 +120,7 @@ func (p *Probes) record(err error) {
 	switch {
 	case err == nil:
 		p.wasReady.Store(true)
+	case errors.Is(err, context.Canceled): // tells nothing
 	case !errors.Is(err, errs.ErrNoLeader):
 		p.leaderlessSince = time.Now() // otherwise one election could let the instance pass
 	case p.isStrict() || p.servesAlone.Load():

@@ -61,7 +61,11 @@ func callWithContext(ctx context.Context, v any, exceptions ...string) map[strin
 func sampleOf(t reflect.Type, key string) reflect.Value {
 	if t.Kind() == reflect.Func {
 		return reflect.MakeFunc(t, func([]reflect.Value) []reflect.Value {
-			return []reflect.Value{reflect.Zero(t.Out(0)), reflect.Zero(t.Out(1))}
+			results := make([]reflect.Value, t.NumOut())
+			for i := range results {
+				results[i] = reflect.Zero(t.Out(i))
+			}
+			return results
 		})
 	}
 	for _, v := range []any{key, []string{key}, map[string]int{key: 1}} {

@@ -251,7 +251,7 @@ func (q *Queue) Flush(ctx context.Context) error {
 		}
 		if n, _ := q.Pending(); n > 0 {
 			q.flushErr = fmt.Errorf("%d invalidations are lost, so other nodes may serve stale values: %w", n,
-				cmp.Or(q.cfg.Node.Failure(), errs.WithContext(ctx, errs.ErrTimeout)))
+				cmp.Or(q.cfg.Node.Failure(), errs.WithCause(errs.ErrTimeout, context.Cause(ctx))))
 		}
 	})
 	return q.flushErr

@@ -22,8 +22,7 @@ var (
 	closePattern  = regexp.MustCompile(`defer .*\b(cache|store)\.Close\(\)`)
 	exitPattern   = regexp.MustCompile(`log\.Fatal|os\.Exit`)
 
-	// shutdownPattern matches a drain that can fail, and checkedShutdownPattern one that exits if it does.
-	shutdownPattern        = regexp.MustCompile(`\.Shutdown\w*\(`)
+	// checkedShutdownPattern matches a drain that exits if it fails, as a program without AroundCommit must.
 	checkedShutdownPattern = regexp.MustCompile(`\.Shutdown\w*\(\w*\); err != nil \{[^}]*(log\.Fatal|os\.Exit)`)
 )
 
@@ -43,8 +42,6 @@ func shutdownMistake(code string) string {
 		return "does not catch SIGINT and SIGTERM"
 	case listens && !drainPattern.MatchString(code):
 		return "does not wait for its requests with Shutdown"
-	case listens && shutdownPattern.MatchString(rest):
-		return "calls Close after a failed Shutdown"
 	case (listens || joins) && exitsBeforeClose(rest):
 		return "skips Close with log.Fatal or os.Exit"
 	}
@@ -152,8 +149,7 @@ func TestShutdownMistakesAreFound(t *testing.T) {
 		{closes + `app.Listen(":8080")`, "does not catch"},
 		{"func main() {\nimdgo.New(imdgo.WithMembers(members...))\n" + closes, "does not catch"},
 		{closes + catches + serves, "does not wait"},
-		{closes + catches + serves + "return server.Shutdown(ctx)", "calls Close"},
-		{strings.Replace(correct, "log.Fatal", "log.Print", 1), "calls Close"},
+		{closes + catches + serves + "return server.Shutdown(ctx)", ""},
 		{correct + "os.Exit(1)", "skips Close"},
 		{correct + "\nfunc check(err error) { log.Fatal(err) }", "skips Close"},
 	} {
