@@ -36,7 +36,6 @@ const PHRASES = {
   removal_requested: d => `: ${d.actor} removed ${nameOf(d.target)}`,
   partition_memory_reserved: 'reserved memory for partitioned maps',
   placement_rejected: 'rejected the placement table',
-  port_insecure: 'has an unprotected port',
   quorum_lost: 'lost the quorum: writes fail',
   quorum_restored: 'regained the quorum: writes resumed',
   cluster_recovered: 'recovered the cluster without the missing voters',

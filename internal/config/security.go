@@ -1,22 +1,25 @@
 package config
 
 import (
+	"fmt"
 	"net"
 	"net/netip"
+	"os"
+	"strings"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
+// secretEnv names the environment variable that holds the secret if no security option is set.
+const secretEnv = "IMDGO_SECRET"
+
 // securitySettings describes how connections between nodes are secured.
 type securitySettings struct {
-	option string         // "WithSecret", "WithTLS", "WithInsecure", or "" if none is set
+	option string         // "WithSecret", "WithTLS", "WithInsecure", secretEnv, or "" if none is set
 	tls    *transport.TLS // nil disables encryption and authentication
 	// EmptySecret is set if WithSecret was given only empty secrets.
 	EmptySecret bool
-	// Optional allows a port that other machines can reach, even if no security option is set. It is true
-	// if the user passed an imdgo.Config, because that older API has no security options.
-	Optional bool
 }
 
 // Choose records which security option the user has set. It returns an error if a different one is already
@@ -40,8 +43,36 @@ func (s *securitySettings) validate(seeds []string) error {
 		"WithSecret; to generate a secret, run: openssl rand -hex 32", seeds)
 }
 
-// checkPort returns an error if other machines can reach the port and no security option is set, so that no
-// cluster starts unprotected by accident. If Security.Optional is set, it logs a warning and sets Exposed instead.
+// readSecret takes the secret from the environment, unless a security option is set or the node has no TCP connections.
+// Loopback addresses are no exception: a node cannot tell whether its peers also listen on others.
+func (c *Config) readSecret() error {
+	secret := strings.TrimSpace(os.Getenv(secretEnv))
+	isLocal := len(c.Members) == 0 && c.Bind == "" && c.Advertise == ""
+	if secret == "" || c.Security.option != "" || c.Network != nil || isLocal {
+		return nil
+	}
+	tls, err := transport.NewSecret(secret)
+	if err != nil {
+		return errs.Invalidf("%s: %w", secretEnv, err)
+	}
+	return c.Security.Choose(secretEnv, tls)
+}
+
+// CheckCluster returns an error if the secret is from the environment, and the running instances reject it. Such a
+// program may never call WaitReady. Its rolling restart would then continue, and replace the cluster with an empty one.
+func (c *Config) CheckCluster(awaitMismatch func() error) error {
+	if c.Security.option != secretEnv || c.IsClient || len(c.Members) == 0 {
+		return nil
+	}
+	if err := awaitMismatch(); err != nil {
+		return fmt.Errorf("%w: stop the rolling restart, or it may lose all entries: to set or change %s, see "+
+			"docs/security.md: %v", errs.ErrRejected, secretEnv, err)
+	}
+	return nil
+}
+
+// checkPort returns an error if other machines can reach the port and it has neither a secret nor a security option, so
+// that no cluster starts unprotected by accident.
 func (c *Config) checkPort(port net.Addr) error {
 	if c.Security.tls != nil {
 		c.Logger.Info("peer port requires authentication", "event", "port_secured", "address", port, "option",
@@ -50,14 +81,8 @@ func (c *Config) checkPort(port net.Addr) error {
 	if c.Security.option != "" || c.Network != nil || !isExposed(port) {
 		return nil
 	}
-	if !c.Security.Optional {
-		return errs.Invalidf("%s is open to the network: set WithSecret (generate one with: openssl rand -hex 32), "+
-			"or WithInsecure if only the instances can reach the port", port)
-	}
-	c.Exposed = true
-	c.Logger.Warn("anyone who can reach the port can read and modify the cache: set WithSecret",
-		"event", "port_insecure", "address", port)
-	return nil
+	return errs.Invalidf("%s is open to the network: set %s or WithSecret to the same secret on all instances "+
+		"(generate one with: openssl rand -hex 32), or WithInsecure if only they can reach the port", port, secretEnv)
 }
 
 // isExposed reports whether other machines can reach a port.

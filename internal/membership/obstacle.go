@@ -1,8 +1,10 @@
 package membership
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -18,6 +20,7 @@ type joinObstacle struct {
 var (
 	errNotPolled    = errors.New("node is still searching for its cluster")
 	errAddressTaken = errors.New("node's address resolves to another process")
+	errShutOut      = errors.New("node is rejected") // by at least half of the seeds
 )
 
 // JoinObstacle returns the reason why the cluster may have a leader although this node knows none, or nil if there is
@@ -51,6 +54,11 @@ func (p *Process) updateObstacle(self transport.Incarnation, seeds []string, pol
 		p.setObstacle(nil)
 		return
 	}
+	against := slices.DeleteFunc(slices.Clone(seeds), func(a string) bool { return !transport.IsMismatch(poll.errors[a]) })
+	if len(against) > 0 && 2*len(against) >= len(seeds) {
+		p.setObstacle(fmt.Errorf("%w: %w", errShutOut, poll.errors[against[0]]))
+		return
+	}
 	for _, addr := range seeds {
 		if err := poll.errors[addr]; isRejection(err) {
 			p.setObstacle(fmt.Errorf("node is rejected: %w", err))
@@ -63,7 +71,23 @@ func (p *Process) updateObstacle(self transport.Incarnation, seeds []string, pol
 	}
 }
 
-func (p *Process) setObstacle(err error) { p.obstacle.Store(&joinObstacle{err, time.Now()}) }
+func (p *Process) setObstacle(err error) {
+	p.obstacle.Store(&joinObstacle{err, time.Now()})
+	p.polled.Broadcast()
+}
+
+// AwaitMismatch waits for the first poll. It returns an error if that has found no member, and the settings of at least
+// half of the seeds keep this node out. Fewer may be addresses that have passed to another deployment, and the other
+// seeds can form a cluster without them.
+func (p *Process) AwaitMismatch() error {
+	ctx, cancel := context.WithTimeout(context.Background(), 3*pollTimeout)
+	defer cancel()
+	p.polled.Await(ctx, func() bool { return p.obstacle.Load() != nil })
+	if err := load(p.obstacle.Load()).err; errors.Is(err, errShutOut) {
+		return err
+	}
+	return nil
+}
 
 // An outage is a series of polls that have shown no sign of a leader.
 type outage struct {
