@@ -91,10 +91,7 @@ func startGin(t *testing.T, s *service) (url string) {
 		defer cancel()
 		c.Request = c.Request.WithContext(ctx)
 		c.Set("user", c.Param("user"))
-		if c.Param("map") == "refreshed" {
-			ctx = c
-		}
-		c.String(s.serve(ctx, c.Request.Method, c.Param("map"), c.Param("user")))
+		c.String(s.serve(c, c.Request.Method, c.Param("map"), c.Param("user")))
 	})
 	server := httptest.NewServer(router)
 	t.Cleanup(server.Close)
