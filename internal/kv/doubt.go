@@ -42,6 +42,11 @@ func (m *Map) InDoubt(s *Shard, key string, stored int64) bool {
 	return m.Store.node.Expired(m.doubtFrom(s, key, stored))
 }
 
+// TimeInDoubt returns for how long [Map.InDoubt] has been true. It must be true now.
+func (m *Map) TimeInDoubt(s *Shard, key string, stored int64) time.Duration {
+	return -m.Store.node.Remaining(m.doubtFrom(s, key, stored))
+}
+
 // doubtFrom returns the time from which [Map.InDoubt] is true unless further check-ins arrive, or 0 for never.
 func (m *Map) doubtFrom(s *Shard, key string, stored int64) int64 {
 	if m.Store.checkIns == nil {

@@ -11,6 +11,10 @@ const (
 
 	// revalidated is set if the source had the same value. The bits below it tell when.
 	revalidated = 1 << 20
+	// Otherwise, failed is set if the source returned an error, and lasting if it has done so for long. The bits below
+	// them tell when.
+	failed  = 1 << 19
+	lasting = 1 << 18
 )
 
 // RevalidatedAt returns the Validation of an entry whose value the source had at the given second of a node-local
@@ -23,19 +27,39 @@ func (v Validation) Second(latest int64) (second int64, ok bool) {
 	return latest - (latest-int64(v))&(revalidated-1), v&revalidated != 0
 }
 
+// FailedAt returns the Validation of an entry whose reload failed at the given second of a node-local clock.
+func FailedAt(second int64, isLasting bool) Validation {
+	v := failed | Validation(second)%lasting
+	if isLasting {
+		v |= lasting
+	}
+	return v
+}
+
+// Failure returns the arguments of [FailedAt], or false if v is not its result. The second wraps around after three
+// days, so Failure returns the last possible one up to latest.
+func (v Validation) Failure(latest int64) (second int64, isLasting, ok bool) {
+	return latest - (latest-int64(v))&(lasting-1), v&lasting != 0, v.isFailure()
+}
+
+func (v Validation) isFailure() bool { return v&(revalidated|failed) == failed }
+
 // Validation returns the validation of the entry's current value.
 func (e *Entry) Validation() Validation {
 	return Validation(e.localBits.Load() & validationBits >> validationShift)
 }
 
 // SetValidation sets the validation of the value with the given version, unless that value has been replaced. Readers
-// may call it.
+// may call it. A failure never replaces [Superseded].
 func (e *Entry) SetValidation(version uint64, v Validation) {
 	for isSet := false; !isSet; {
 		if !e.hasVersion(version) {
 			return
 		}
 		old := e.localBits.Load()
+		if v.isFailure() && Validation(old&validationBits>>validationShift) == Superseded {
+			return
+		}
 		isSet = e.localBits.CompareAndSwap(old, old&^validationBits|uint32(v)<<validationShift)
 	}
 	if !e.hasVersion(version) { // the writer may have cleared the bits just before they were set

@@ -41,3 +41,32 @@ func TestSecondOfRevalidationSurvivesWraparound(t *testing.T) {
 		t.Error("Superseded counts as revalidated")
 	}
 }
+
+func TestFailureIsDistinctAndSurvivesWraparound(t *testing.T) {
+	for _, want := range []int64{0, 1, lasting - 1, lasting, 100*lasting + 5} {
+		for _, wantLasting := range []bool{false, true} {
+			v := FailedAt(want, wantLasting)
+			if got, isLasting, ok := v.Failure(want + lasting - 1); got != want || isLasting != wantLasting || !ok {
+				t.Errorf("got second %d, %v, %v; want %d, %v", got, isLasting, ok, want, wantLasting)
+			}
+			if _, ok := v.Second(want); ok || v == Superseded {
+				t.Errorf("the failure %#x counts as another validation", v)
+			}
+		}
+	}
+	for _, v := range []Validation{0, Superseded, RevalidatedAt(revalidated - 1)} {
+		if _, _, ok := v.Failure(1); ok {
+			t.Errorf("%#x counts as a failure", v)
+		}
+	}
+}
+
+func TestFailureLeavesAnEntrySuperseded(t *testing.T) {
+	e := newEntry("k")
+	e.value.Store(NewValue(Header{Version: 8}, nil, nil))
+	e.SetValidation(8, Superseded)
+	e.SetValidation(8, FailedAt(1, false))
+	if got := e.Validation(); got != Superseded {
+		t.Errorf("got validation %#x, want Superseded", got)
+	}
+}
