@@ -121,11 +121,12 @@ func (cv *clusterView) eligibleNodes() []placement.Member {
 	return cv.liveNodes
 }
 
-// isGone reports whether a process exited and lost its replicas, or its node was removed from the cluster.
-func (cv *clusterView) isGone(process processID) bool {
+// isGone reports whether a process exited and lost its replicas, or its node was removed from the cluster. A process
+// that is only silent counts as exited, unless the caller is patient.
+func (cv *clusterView) isGone(process processID, isPatient bool) bool {
 	row := cv.healthTable.Row(process.Node())
 	number := cmp.Or(row.Report, new(health.Report)).Partitions.Process
-	diedWithoutFiles := row.Health == health.Dead && !process.IsDurable()
+	diedWithoutFiles := row.Health == health.Dead && !process.IsDurable() && (row.Exited || !isPatient)
 	isReplaced := number != 0 && placement.NewProcessID(process.Node(), number) != process
 	return !row.IsMember() || diedWithoutFiles || isReplaced
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/placement"
 )
@@ -17,6 +18,8 @@ const (
 	// write.
 	survivorTimeout = 30 * time.Second
 	survivorGrace   = time.Second
+	// cutOffTimeout is the longest wait for silent replicas without files. Their members may never be removed.
+	cutOffTimeout = time.Minute
 )
 
 // advanceEpochs starts a new epoch, that is, a new Raft group with new voters, for each partition that needs
@@ -30,14 +33,16 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 	// A metadata leader without a quorum must not declare a partition lost. The table update would stay in
 	// its log, a later recovery would commit it, and the partition's remaining replicas would be discarded.
 	hasQuorum := sync.OnceValue(func() bool { return c.member.Metadata().HasQuorum(ctx) })
+	hasNoEvictionMap := c.hasNoEvictionMap()
 	for _, i := range cv.needNewEpoch {
 		r := &next.Rows[i]
 		if _, ok := c.leaderlessSince[i]; !ok {
 			c.leaderlessSince[i] = time.Now()
 		}
 		timedOut := time.Since(c.leaderlessSince[i]) > leaderlessTimeout
+		isPatient := hasNoEvictionMap && time.Since(c.leaderlessSince[i]) < cutOffTimeout
 		isAwaited := func(v processID) bool { return cv.isLive(v) && !reports.has(i, v) }
-		mayReturn := func(v processID) bool { return !cv.isGone(v) && !reports.has(i, v) }
+		mayReturn := func(v processID) bool { return !cv.isGone(v, isPatient) && !reports.has(i, v) }
 		if !timedOut && slices.ContainsFunc(r.Voters, isAwaited) {
 			continue // wait for the live voter: without it, one more failure could lose the partition
 		}
@@ -67,6 +72,18 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 		changed = true
 	}
 	return changed
+}
+
+// hasNoEvictionMap reports whether the partitions may hold entries that cannot be reloaded. A partition whose replicas
+// are cut off then waits until their members are removed, or for cutOffTimeout.
+func (c *coordinator) hasNoEvictionMap() bool {
+	for id, r := range c.cfg.Metadata.State.Registry.Registrations() {
+		policy := r.Declared[command.FieldPolicy]
+		if id.Type.IsPartitioned() && policy.Valid && command.Policy(policy.Value) == command.NoEviction {
+			return true
+		}
+	}
+	return false
 }
 
 // sealReplicas seals the live replicas of the partitions that need a new epoch, and returns their reports.

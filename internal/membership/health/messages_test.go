@@ -16,6 +16,7 @@ func TestRecordsLoseNoField(t *testing.T) {
 		row := &want.Rows[0]
 		row.Role = role
 		row.LastSeen, row.StopBlocker, row.Report, row.Fresh = time.Time{}, "", nil, false // not sent
+		row.Exited = false
 		if got := want.record().table(); !reflect.DeepEqual(got, &want) {
 			t.Errorf("a table arrives as\n%+v, want\n%+v", got, want)
 		}
