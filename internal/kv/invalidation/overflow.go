@@ -3,6 +3,9 @@ package invalidation
 // This file limits the memory of the groups that are failing. On overflow, it replaces the keys of a map with a
 // removal of the whole map, or the tags with a removal of all tagged entries. The wider removal takes the place of each
 // one that it replaces, so the order holds.
+//
+// Sessions can have tags too, and must not be removed for those of others. If [Config.KeepsTags] says that there may be
+// such entries, the tags get a limit of their own instead, beyond which the queue refuses new ones.
 
 // Memory is the account of the invalidations that wait for a failing group.
 type Memory interface {
@@ -40,16 +43,19 @@ func (q *Queue) enforceMemoryLimit() {
 			failing = append(failing, c)
 		}
 	}
-	var total int64
+	keepsTags := len(failing) > 0 && q.cfg.KeepsTags != nil && q.cfg.KeepsTags()
+	var total, kept int64
 	for len(failing) > 0 {
 		var largest Map
-		largest, total = measure(q.batches, failing)
+		largest, total, kept = measure(q.batches, failing, keepsTags)
 		if total == 0 || total <= q.cfg.Memory.Limit() {
 			break
 		}
 		q.widen(q.batches, failing, largest)
 		q.compact(0)
 	}
+	q.refusesTags = kept > q.cfg.Memory.Limit()
+	total += kept
 	previous := q.reservedBytes.Swap(total)
 	if total != previous {
 		q.cfg.Memory.Reserve(total - previous)
@@ -57,8 +63,8 @@ func (q *Queue) enforceMemoryLimit() {
 }
 
 // measure returns the memory that the groups retain in the batches, and the map with the largest share of it, which
-// is the zero value for the tags.
-func measure(batches []*batch, cursors []*cursor) (largest Map, total int64) {
+// is the zero value for the tags. With keepsTags, it returns the memory of the tags separately.
+func measure(batches []*batch, cursors []*cursor, keepsTags bool) (largest Map, total, kept int64) {
 	shares := make(map[Map]int64)
 	count := func(m Map, bytes int64) {
 		total += bytes
@@ -79,17 +85,19 @@ func measure(batches []*batch, cursors []*cursor) (largest Map, total int64) {
 				count(l.m, l.memory())
 			}
 		}
-		if retainsTags {
+		if retainsTags && keepsTags {
+			kept += b.tags.memory()
+		} else if retainsTags {
 			count(Map{}, b.tags.memory())
 		}
 	}
-	return largest, total
+	return largest, total, kept
 }
 
 // widenAttempt widens the largest removals of an attempt that was too large.
 func (q *Queue) widenAttempt(a *attempt) {
 	cursors := []*cursor{a.cursor}
-	largest, total := measure(a.batches, cursors)
+	largest, total, _ := measure(a.batches, cursors, false)
 	if total > 0 {
 		q.widen(a.batches, cursors, largest)
 	}

@@ -29,6 +29,7 @@ type Config struct {
 	Node       Node
 	Cluster    Cluster
 	Memory     Memory
+	KeepsTags  func() bool     // reports whether tagged entries may be impossible to reload; may be nil
 	Goroutines *panics.Group   // sends the removals; must stay open until Flush has returned
 	Closing    context.Context // stops the sending
 	Timeout    time.Duration   // the longest timeout of an attempt, and how long Flush waits
@@ -61,6 +62,7 @@ type Queue struct {
 	sequence     uint64               // the number of the last call
 	maxOperation int                  // [Cluster.MaxOperation] at the last call
 	waiters      map[*Ticket]struct{} // the callers that would report a rejection
+	refusesTags  bool                 // see overflow.go
 	closed       bool
 
 	flushOnce sync.Once
@@ -158,6 +160,10 @@ func (q *Queue) enqueue(t *Ticket, maxOperation int, build func(stamp) []*batch)
 	defer q.mu.Unlock()
 	if q.closed {
 		return errs.ErrClosed
+	}
+	if q.refusesTags && t.m == (Map{}) {
+		q.dropped.Add(1) // so that GetOrLoad reloads the values, as after a crash
+		return fmt.Errorf("%w: too many tags are pending until the cluster is available", errs.ErrFull)
 	}
 	q.followPartitions()
 	q.maxOperation = maxOperation
