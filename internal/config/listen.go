@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 
 	"github.com/inelpandzic/imdgo/internal/config/memlimit"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -61,7 +62,27 @@ func Listen(c *Config) (node.Config, error) {
 		cfg.Members = []string{cfg.Name} // a node without seeds is its own only seed
 		cfg.Seeds = discovery.NewSeeds(host, cfg.Members)
 	}
+	cfg.ChooseName = c.nameChooser(host, cfg.Name)
 	return cfg, nil
+}
+
+// nameChooser returns the value of [membership.Settings.ChooseName] for a node that starts with the given name.
+//
+// Only a host name that DNS has suggested may change. A data directory belongs to its name, and may hold the last copy
+// of a write, so no DNS record may empty it.
+func (c *Config) nameChooser(host discovery.Host, name string) func() string {
+	_, err := netip.ParseAddrPort(name)
+	if err == nil || len(c.Members) == 0 || c.Advertise != "" || c.DataDir != "" || host.Resolver == nil {
+		return nil
+	}
+	_, port, _ := net.SplitHostPort(name)
+	return func() string {
+		endpoints, err := discovery.Endpoints(host, c.Members, cmp.Or(c.Bind, ":"+port), "")
+		if err != nil {
+			return ""
+		}
+		return endpoints[0].Name
+	}
 }
 
 // explainListenError adds the likely remedy to err.

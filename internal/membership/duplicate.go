@@ -13,8 +13,8 @@ import (
 
 // A duplicate is another process that advertises the same address as this node. The two cannot talk to each
 // other, and each believes that it is the seed with that address. To break the tie, a seed address belongs
-// to the process that it resolves to. The other process leaves its cluster, and waits until the address no
-// longer resolves to a duplicate.
+// to the process that it resolves to. The other process leaves its cluster. It takes another name if it can (see
+// rename.go), and otherwise waits until the address no longer resolves to a duplicate.
 //
 // Scenario: there is one seed. Its node moves to another machine, and the DNS record is stale. An unrelated
 // process of the same program, such as a batch job, starts at the old IP address and concludes that it is

@@ -52,7 +52,7 @@ func (n *Node) partitionsPath() string {
 
 // nextIncarnation returns the incarnation that the node should start now.
 func (n *Node) nextIncarnation() (incarnation, error) {
-	id, err := group.NewIdentity(n.cfg.Name, n.dir)
+	id, err := group.NewIdentity(n.name, n.dir)
 	if err != nil {
 		return incarnation{}, err
 	}

@@ -16,13 +16,18 @@ import (
 // Dial returns a [*RejectedError] if the remote node rejects the connection, [ErrProtocol] if it is not an
 // imdgo node, [ErrRefused] if nothing listens at addr, and [net.ErrClosed] if the Port is closed. Any other error
 // comes from the context, TLS or the network.
-func (p *Port) Dial(parent context.Context, addr string, purpose Purpose,
+func (p *Port) Dial(ctx context.Context, addr string, purpose Purpose, self Incarnation) (net.Conn, ConnInfo, error) {
+	return p.DialAt(ctx, addr, addr, purpose, self)
+}
+
+// DialAt is like [Port.Dial], but connects to the network address at. The certificate must still be valid for addr.
+func (p *Port) DialAt(parent context.Context, addr, at string, purpose Purpose,
 	self Incarnation) (net.Conn, ConnInfo, error) {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
 	defer context.AfterFunc(p.ctx, cancel)()
 
-	c, info, err := p.connect(ctx, addr, ConnInfo{Purpose: purpose, Self: self})
+	c, info, err := p.connect(ctx, addr, at, ConnInfo{Purpose: purpose, Self: self})
 	switch {
 	case err == nil:
 		return c, info, nil
@@ -34,10 +39,15 @@ func (p *Port) Dial(parent context.Context, addr string, purpose Purpose,
 	return nil, info, fmt.Errorf("transport: dial %s: %w", addr, err)
 }
 
-func (p *Port) connect(ctx context.Context, addr string, info ConnInfo) (*conn, ConnInfo, error) {
-	nc, err := dialNetwork(ctx, p.cfg.Network, addr)
+func (p *Port) connect(ctx context.Context, addr, at string, info ConnInfo) (*conn, ConnInfo, error) {
+	record := func(err error) {
+		if at == addr { // another address says nothing about the process that addr leads to
+			p.recordHandshake(addr, err)
+		}
+	}
+	nc, err := dialNetwork(ctx, p.cfg.Network, at)
 	if err != nil {
-		p.recordHandshake(addr, nil) // no process is listening, so there is no handshake failure to report
+		record(nil) // no process is listening, so there is no handshake failure to report
 		return nil, info, classifyDialError(err)
 	}
 	c := p.track(nc)
@@ -45,7 +55,7 @@ func (p *Port) connect(ctx context.Context, addr string, info ConnInfo) (*conn, 
 		return nil, info, net.ErrClosed
 	}
 	err = p.dialHandshake(ctx, c, addr, &info)
-	p.recordHandshake(addr, err)
+	record(err)
 	if err != nil {
 		_ = c.Close()
 		return nil, info, err

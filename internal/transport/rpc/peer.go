@@ -101,7 +101,8 @@ type peer struct {
 	prevFrames    uint64                  // frames received on previous connections
 	queues        map[topic]*orderedQueue // inbound stream requests waiting to be handled
 
-	attached chan struct{} // signaled when a new connection is attached
+	attached  chan struct{} // signaled when a new connection is attached
+	isSeeking atomic.Bool   // see seek
 }
 
 func newPeer(pool *Pool, addr string) *peer {
@@ -264,8 +265,9 @@ func (pr *peer) dialLoop() {
 		if failures := pr.failureCount(); failures > 1 {
 			wait.Sleep(pr.pool.ctx, min(minRedialBackoff<<min(failures, 10), maxRedialBackoff))
 		}
-		err := pr.pool.dial(pr)
+		err := pr.pool.dial(pr, false)
 		if err != nil {
+			pr.seek()
 			pr.fail(err, func(req *Request) bool { return req.stream == nil })
 		}
 		again = pr.shouldRedial(err)

@@ -41,6 +41,8 @@ type Config struct {
 	// Dial connects to the node at addr and returns that node's incarnation. The remote node must pass the
 	// connection to [Pool.ServeTransfer] if transfer is true, and to [Pool.Serve] otherwise.
 	Dial func(ctx context.Context, addr string, transfer bool) (net.Conn, transport.Incarnation, error)
+	// DialAt, if not nil, is like Dial, but reaches the named node at the given IP address; see [sighting].
+	DialAt func(ctx context.Context, name, addr string, transfer bool) (net.Conn, transport.Incarnation, error)
 	// Verify checks that the peer on nc may claim the address addr. If it is nil, any peer may claim any
 	// address.
 	Verify func(nc net.Conn, addr string) error
@@ -72,7 +74,8 @@ type Pool struct {
 
 	mu            sync.Mutex // guards the fields below
 	peers         map[string]*peer
-	aliases       map[string]alias // keyed by dialed address
+	aliases       map[string]alias    // keyed by dialed address
+	sightings     map[string]sighting // keyed by name
 	registrations map[topic]registration
 }
 
@@ -82,6 +85,7 @@ func NewPool(cfg Config) *Pool {
 		cfg:           cfg,
 		peers:         make(map[string]*peer),
 		aliases:       make(map[string]alias),
+		sightings:     make(map[string]sighting),
 		registrations: make(map[topic]registration),
 	}
 	p.tasks.Fail = cfg.Fail
@@ -224,6 +228,9 @@ func (p *Pool) NameAt(ctx context.Context, addr string, want transport.Incarnati
 	if err == nil && other.addr != addr { // Dial has already verified the certificate for addr
 		err = p.verify(nc, other.addr)
 	}
+	if err == nil {
+		p.recordSighting(nc, other.addr, remote, false)
+	}
 	return other.addr, err
 }
 
@@ -312,21 +319,25 @@ var errAlias = errors.New("dialed address differs from the peer's advertised add
 // DialAdvice lists the reasons why a running node cannot be dialed in time. A timeout does not tell them apart.
 const DialAdvice = "if this persists, a node is overloaded, the port is blocked, or the address needs WithAdvertiseAddr"
 
-// dial opens the connection to pr, or prompts pr to dial back.
-func (p *Pool) dial(pr *peer) error {
+// dial opens the connection to pr, or prompts pr to dial back. It dials the name of pr, or else its [sighting].
+func (p *Pool) dial(pr *peer, atSighting bool) error {
 	ctx, cancel := context.WithTimeout(p.ctx, helloTimeout)
 	defer cancel()
-	nc, remote, err := p.cfg.Dial(ctx, pr.addr, false)
+	dial := p.cfg.Dial
+	if atSighting {
+		dial = p.dialSighting
+	}
+	nc, remote, err := dial(ctx, pr.addr, false)
 	if err != nil {
 		p.recordDialFailure(pr)
 		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	connSeq := uint64(0)
-	if !p.isAlias(pr) {
+	if atSighting || !p.isAlias(pr) {
 		connSeq = p.lastConnSeq.Add(1)
 	}
 	current, prevConnSeq := pr.connection()
-	if current != nil { // the peer has reconnected during the dial, and must not close that connection
+	if current != nil || connSeq == 0 { // neither a peer that has reconnected nor another node must close a connection
 		prevConnSeq = 0
 	}
 	stop := panics.AfterDone(p.cfg.Fail, ctx, func() { _ = nc.Close() })
@@ -342,8 +353,9 @@ func (p *Pool) dial(pr *peer) error {
 	if err != nil || !isShared {
 		_ = nc.Close()
 	}
-	if err == nil {
+	if err == nil && !atSighting {
 		p.setAlias(pr, addr != pr.addr)
+		p.recordSighting(nc, addr, remote, false)
 	}
 	switch {
 	case err != nil:
@@ -367,7 +379,7 @@ func (p *Pool) dial(pr *peer) error {
 		}
 		return errAlias
 	case p.isDialer(addr) && connSeq == 0:
-		return p.dial(pr)
+		return p.dial(pr, false)
 	case p.isDialer(addr):
 		c := pr.attach(nc, Sender{addr, remote, other.origin}, connSeq)
 		started := false
@@ -377,6 +389,8 @@ func (p *Pool) dial(pr *peer) error {
 		if !started {
 			_ = nc.Close()
 		}
+		return nil
+	case atSighting: // only dialLoop may wait, because a connection wakes one goroutine
 		return nil
 	}
 	select {
@@ -452,6 +466,7 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 		return // the dialer only wanted this node's name
 	}
 	if c := pr.attach(nc, Sender{addr, remote, other.origin}, other.connSeq); c != nil {
+		p.recordSighting(nc, addr, remote, true)
 		p.read(c)
 	}
 }

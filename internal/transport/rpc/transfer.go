@@ -34,11 +34,7 @@ func (p *Pool) Transfer(ctx context.Context, addr string, to Recipient, body Bod
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(p.ctx, cancel)()
-	// Bound the dial, because after a network partition TCP may wait a minute before it retries. The bound
-	// is generous, because a slow node must still be able to transfer its replicas to other nodes.
-	dialCtx, stop := context.WithTimeout(ctx, 4*helloTimeout)
-	nc, remote, err := p.cfg.Dial(dialCtx, addr, true)
-	stop()
+	nc, remote, err := p.dialTransfer(ctx, addr, to.Incarnation)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
