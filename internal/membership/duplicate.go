@@ -171,6 +171,7 @@ func (w *addressWatcher) detectDuplicate(ctx context.Context, other transport.In
 	}
 	if w.isDuplicate {
 		w.ObserveDuplicateAddress()
+		w.cfg.Process.ObserveContact(transport.NewNodeID(w.metadata.Name, other)) // this node may keep its cluster
 	}
 	return w.isDuplicate
 }

@@ -62,6 +62,7 @@ type Node interface {
 	Time() (int64, bool)
 	// Outage returns a nonzero number while the metadata group has no reachable leader.
 	Outage() uint64
+	Outsiders(isClosing bool) (isRunning bool, gone uint64) // processes outside the cluster; see staleness.md
 	// PrepareCheckIn is called before the first check-in under an identity, and StartServing after it.
 	PrepareCheckIn(context.Context) error
 	StartServing(command.Process)
@@ -95,7 +96,7 @@ type Client struct {
 	attempted      bool       // a check-in may be in the log
 	cluster        uint64     // the cluster of the last check-in that succeeded
 	clusterChanges uint64     // the value of [Node.ClusterChanges] that has been reported
-	dropped        uint64     // the value of [Queue.Dropped] that has been reported
+	dropped        uint64     // the sum of [Queue.Dropped] and the gone outsiders that has been reported
 }
 
 // NewClient returns a client that stops when closing is canceled. The caller must call Run.
@@ -170,7 +171,8 @@ func (c *Client) checkIn(ctx context.Context) error {
 	recorded, ok := c.node.Coverage().CheckInOf(claim.Origin)
 	isFirst := !c.hasCheckedInAs(claim.Process)
 	isRecorded := !isFirst && ok && recorded.Process == claim.Process && c.cluster == claim.Cluster
-	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {
+	hasOutsider, _ := c.node.Outsiders(false) // its invalidations do not arrive, so this node vouches for none
+	if isRecorded && (hasOutsider || !isLaterInterval(claim.Through, recorded.Through)) {
 		return nil
 	}
 	// Take the claim back to the oldest pending invalidation. It may then be no newer than the recorded one, and is not
@@ -268,7 +270,8 @@ func (c *Client) submitClaim(ctx context.Context, claim command.Claim) error {
 	if err := c.reportLoss(ctx, command.ClusterChanged, c.node.ClusterChanges(), &c.clusterChanges); err != nil {
 		return err
 	}
-	if err := c.reportLoss(ctx, command.InvalidationsDropped, c.queue.Dropped(), &c.dropped); err != nil {
+	_, outsiders := c.node.Outsiders(claim.Final)
+	if err := c.reportLoss(ctx, command.InvalidationsDropped, c.queue.Dropped()+outsiders, &c.dropped); err != nil {
 		return err
 	}
 	return c.submit(ctx, func(dst []byte, timeout uint64) []byte { return command.AppendCheckIn(dst, timeout, claim) })

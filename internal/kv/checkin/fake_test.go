@@ -91,6 +91,7 @@ func (n *fakeNode) Time() (int64, bool)      { return int64(time.Since(n.start))
 func (n *fakeNode) Outage() uint64           { return read(n, &n.outage) }
 func (n *fakeNode) Dropped() uint64          { return read(n, &n.dropped) }
 
+func (n *fakeNode) Outsiders(bool) (bool, uint64)        { return false, 0 }
 func (n *fakeNode) IsPredecessor(command.Process) bool   { return false }
 func (n *fakeNode) PrepareCheckIn(context.Context) error { return nil }
 func (n *fakeNode) StartServing(command.Process)         {}

@@ -51,6 +51,7 @@ type Config struct {
 	// OnDuplicateAddress, if not nil, is called when another process connects and advertises this node's
 	// address.
 	OnDuplicateAddress func()
+	OnContact          func(transport.NodeID) // if not nil, is called for duplicates, and for requests to dial back
 	// MaxMemory bounds the total size in bytes of the requests being received or handled.
 	MaxMemory int64
 	// Fail is called after a panic, and must stop the node.
@@ -66,6 +67,7 @@ type Pool struct {
 	memory      atomic.Int64          // bytes charged for inbound requests and unwritten responses
 	lastConnSeq atomic.Uint64         // the last connection sequence number assigned
 	dialBackErr atomic.Pointer[error] // see DialBackError
+	duplicate   atomic.Uint64         // the last incarnation that has advertised this node's address
 
 	workers workers
 	tasks   panics.Group // handlers, readers and dialers; closed when Close is called
@@ -449,6 +451,7 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 	addr := other.addr
 	isDuplicate := err == nil && addr == p.cfg.Addr && remote != p.cfg.Self
 	if isDuplicate && p.cfg.OnDuplicateAddress != nil {
+		p.duplicate.Store(uint64(remote))
 		p.cfg.OnDuplicateAddress()
 	}
 	if err != nil || addr == p.cfg.Addr {
@@ -459,6 +462,9 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 	pr := p.acquirePeer(addr)
 	defer p.releasePeer(pr)
 	if p.isDialer(addr) {
+		if c, _ := pr.connection(); p.cfg.OnContact != nil && (c == nil || c.remote.Incarnation != remote) {
+			p.cfg.OnContact(transport.NewNodeID(addr, remote))
+		}
 		pr.redial(Sender{addr, remote, other.origin}, other.prevConnSeq)
 		return
 	}
