@@ -128,6 +128,10 @@ func (c *Config) nodeConfig() (node.Config, discovery.Host) {
 	if c.Network != nil { // a custom network's host names are unknown to the system resolver
 		cfg.Network = c.Network
 		host = discovery.Host{Resolver: c.Resolver}
+	} else if c.Resolver == nil {
+		c.patient = discovery.NewPatient(net.DefaultResolver)
+		cfg.Network = c.patient
+		host.Resolver = c.patient
 	}
 	if c.Resolver != nil {
 		cfg.Network = transport.ResolvingNetwork{Network: cfg.Network, Lookup: host.Resolve}
