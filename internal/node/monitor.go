@@ -200,7 +200,7 @@ func (m *Monitor) recordLoss(reason error) {
 	}
 	// Even a cluster without entries loses its invalidations in a merge, unless it has never committed anything.
 	entries := m.Stats().Entries
-	if r := m.node.metadata.Replica(); entries > 0 || (r != nil && r.Progress().Committed > 0) {
+	if r := m.node.metadata.Replica(); entries > 0 || (r != nil && mayHaveCommitted(r)) {
 		m.losses.abandoned.Add(1)
 	}
 	if entries == 0 {
@@ -211,6 +211,13 @@ func (m *Monitor) recordLoss(reason error) {
 	m.losses.mu.Lock()
 	defer m.losses.mu.Unlock()
 	m.losses.last = Loss{time.Now(), entries, reason.Error(), m.losses.last.Total + uint64(entries)}
+}
+
+// mayHaveCommitted reports whether r's log can hold a committed entry. Raft does not store its commit index, so after a
+// restart, every entry counts but the first, which the bootstrap has written.
+func mayHaveCommitted(r *group.Replica) bool {
+	p := r.Progress()
+	return p.Committed > 0 || (r.Resumed() && p.Last > 1)
 }
 
 // Loss returns the latest loss, or the zero value if there was none.

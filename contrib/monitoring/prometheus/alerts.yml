@@ -95,15 +95,20 @@ groups:
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#slow-writes
 
       # Counts clusters instead of entries, because a merge loses deletions even if no entry is lost.
+      # increase cannot see a loss that precedes the first scrape of a new instance, so the second line covers those.
       - alert: ImdgoWritesLost
-        expr: max by (job) (increase(imdgo_clusters_abandoned_total[1h])) > 0
+        expr: >-
+          max by (job) (increase(imdgo_clusters_abandoned_total[1h]) > 0
+          or (imdgo_clusters_abandoned_total > 0 unless last_over_time(imdgo_clusters_abandoned_total[1d] offset 1h)))
         labels: {severity: critical}
         annotations:
           summary: The imdgo cluster of {{ $labels.job }} may have lost writes in a crash or a split brain. After a split brain, deleted entries may have reappeared.
           runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#entries_lost
 
       - alert: ImdgoClusterRecovered
-        expr: max by (job) (increase(imdgo_cluster_recoveries_total[1h])) > 0
+        expr: >-
+          max by (job) (increase(imdgo_cluster_recoveries_total[1h]) > 0
+          or (imdgo_cluster_recoveries_total > 0 unless last_over_time(imdgo_cluster_recoveries_total[1d] offset 1h)))
         labels: {severity: warning}
         annotations:
           summary: The imdgo cluster of {{ $labels.job }} has recovered without some of its voters, and may lack their writes.

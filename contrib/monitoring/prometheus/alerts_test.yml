@@ -171,6 +171,34 @@ tests:
             exp_annotations:
               summary: The imdgo cluster of shop may have lost writes in a crash or a split brain. After a split brain, deleted entries may have reappeared.
               runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#entries_lost
+  - name: losses before the first scrape of a new instance are reported for an hour
+    interval: 1m
+    input_series:
+      - series: imdgo_clusters_abandoned_total{job="shop", instance="new"}
+        values: _ _ 1x70 stale 1x70
+      - series: imdgo_cluster_recoveries_total{job="shop", instance="new"}
+        values: _ _ 1x70
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ImdgoWritesLost
+        exp_alerts:
+          - exp_labels: {severity: critical, job: shop}
+            exp_annotations:
+              summary: The imdgo cluster of shop may have lost writes in a crash or a split brain. After a split brain, deleted entries may have reappeared.
+              runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#entries_lost
+      - eval_time: 4m
+        alertname: ImdgoClusterRecovered
+        exp_alerts:
+          - exp_labels: {severity: warning, job: shop}
+            exp_annotations:
+              summary: The imdgo cluster of shop has recovered without some of its voters, and may lack their writes.
+              runbook_url: https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md#recovered-cluster
+      - eval_time: 1h5m
+        alertname: ImdgoClusterRecovered
+      - eval_time: 1h5m
+        alertname: ImdgoWritesLost
+      - eval_time: 2h13m # an hour after a failed scrape
+        alertname: ImdgoWritesLost
   - name: one instance catches up, and another does not
     interval: 1m
     input_series:
