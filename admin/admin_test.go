@@ -67,25 +67,26 @@ func TestEntryLifecycle(t *testing.T) {
 		head.Get("ETag") != strings.TrimPrefix(header.Get("ETag"), "W/") {
 		t.Errorf("HEAD: got headers %v and body %q, want the ETag of GET and no body", head, body)
 	}
+	header, _ = c.do("GET /v1/maps/~default/entries/greeting", "", 200)
 	old := c.with("If-Match", header.Get("ETag"))
-	updated, _ := old.do("PUT /v1/maps/products/entries/3", `4`, 204)
-	_, body = old.do("PUT /v1/maps/products/entries/3", `5`, 412)
+	updated, _ := old.do("PUT /v1/maps/~default/entries/greeting", `4`, 204)
+	_, body = old.do("PUT /v1/maps/~default/entries/greeting", `5`, 412)
 	if want := strings.Trim(updated.Get("ETag"), `"`); !strings.Contains(body, `"version":"`+want+`"`) ||
 		!strings.Contains(body, `"applied":"no"`) {
 		t.Errorf("conflict response lacks version %s or applied=no: %s", want, body)
 	}
-	old.do("DELETE /v1/maps/products/entries/3", "", 412)
-	c.with("If-None-Match", "*").do("PUT /v1/maps/products/entries/3", `5`, 412)
-	c.with("If-None-Match", "*").do("PUT /v1/maps/products/entries/99", `5`, 204)
-	c.do("POST /v1/maps/products/entries/99:expire", `{"ttl_ms":1000}`, 204)
-	c.do("POST /v1/maps/products/entries/99:expire", `{"ttl_ms":null}`, 204)
-	if header, _ := c.do("GET /v1/maps/products/entries/99?consistency=linearizable", "",
+	old.do("DELETE /v1/maps/~default/entries/greeting", "", 412)
+	c.with("If-None-Match", "*").do("PUT /v1/maps/~default/entries/greeting", `5`, 412)
+	c.with("If-None-Match", "*").do("PUT /v1/maps/~default/entries/99", `5`, 204)
+	c.do("POST /v1/maps/~default/entries/99:expire", `{"ttl_ms":1000}`, 204)
+	c.do("POST /v1/maps/~default/entries/99:expire", `{"ttl_ms":null}`, 204)
+	if header, _ := c.do("GET /v1/maps/~default/entries/99?consistency=linearizable", "",
 		200); header.Get(ttlHeader) != "" {
 		t.Errorf("got headers %v, want no TTL after removing the expiry", header)
 	}
-	c.do("DELETE /v1/maps/products/entries/99", "", 204)
-	c.do("GET /v1/maps/products/entries/99", "", 404)
-	c.do("POST /v1/maps/products/entries/99:expire", `{"ttl_ms":1000}`, 404)
+	c.do("DELETE /v1/maps/~default/entries/99", "", 204)
+	c.do("GET /v1/maps/~default/entries/99", "", 404)
+	c.do("POST /v1/maps/~default/entries/99:expire", `{"ttl_ms":1000}`, 404)
 	c.do("PUT /v1/maps/~default/entries/greeting?ttl_ms=60000", `"moin"`, 204)
 	if _, body := c.with("Accept", "application/octet-stream").do("GET /v1/maps/~default/entries/greeting", "",
 		200); !strings.HasSuffix(body, "moin") {
@@ -98,9 +99,12 @@ func TestOnlyProgramsWriteStructuredValues(t *testing.T) {
 	c := newClient(t, Handler(newShop(t), WithoutAuth()))
 	const advice = "delete the entry, and let your program load it again"
 	for _, value := range []string{`{"Name":"new"}`, "[" + strings.Repeat("null,", maxValueBody/5-1) + "0]", "null"} {
-		if _, body := c.do("PUT /v1/maps/products/entries/3", value, 400); !strings.Contains(body, advice) {
+		if _, body := c.do("PUT /v1/maps/~default/entries/k", value, 400); !strings.Contains(body, advice) {
 			t.Errorf("PUT %.20s: got %s, want advice to delete the entry", value, body)
 		}
+	}
+	if _, body := c.do("PUT /v1/maps/products/entries/3", "5", 400); !strings.Contains(body, "admin.product") {
+		t.Errorf("PUT over a struct: got %s, want the name of its type", body)
 	}
 	for _, value := range []string{`"text"`, "2.5", "true", `{"base64":"/wA="}`} {
 		c.do("PUT /v1/maps/~default/entries/k", value, 204)

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -120,7 +121,7 @@ type handler struct {
 	mux       *http.ServeMux
 	inFlight  *semaphore.Weighted // see maxInFlightBytes
 	streams   *semaphore.Weighted
-	shutdown  <-chan struct{} // closed at server shutdown; nil unless Serve or ServeTLS runs the server
+	servers   sync.Map // *http.Server to a chan struct{}; see shutdownOf
 	hash      cachedHash
 	startTime time.Time
 	requests  requestCounter
@@ -257,8 +258,9 @@ type request struct {
 	actor string // the client's identity, for the audit log
 	role  role
 
-	isWrite  bool  // not implied by the method, because some reads use POST
-	reserved int64 // bytes acquired from handler.inFlight
+	server   *http.Server // nil if unknown
+	isWrite  bool         // not implied by the method, because some reads use POST
+	reserved int64        // bytes acquired from handler.inFlight
 }
 
 // serve returns the HTTP handler for a route.
@@ -272,6 +274,7 @@ func (h *handler) serve(rt route) http.Handler {
 		control := http.NewResponseController(out)
 		_ = control.SetWriteDeadline(time.Now().Add(timeout + responseTimeout)) // not every server supports deadlines
 		r := &request{Request: in, isWrite: rt.role > reader}
+		r.server, _ = guard.Value(in.Context(), http.ServerContextKey).(*http.Server)
 		defer func() { h.inFlight.Release(r.reserved) }()
 		err := h.check(rt, r)
 		if err == nil && rt.timeout > 0 {

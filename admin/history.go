@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
@@ -73,6 +74,7 @@ func (h *handler) streamEvents(w http.ResponseWriter, r *request, after uint64) 
 		}
 	}
 	defer h.streams.Release(1)
+	shutdown := h.shutdownOf(r.server)
 	w.Header().Set("Content-Type", eventStream)
 	w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx holds events until its buffer is full
 	w.WriteHeader(http.StatusOK)
@@ -91,7 +93,7 @@ func (h *handler) streamEvents(w http.ResponseWriter, r *request, after uint64) 
 			return nil // the client has disconnected
 		}
 		after = next
-		ok := h.awaitEvent(r.Context(), changed)
+		ok := h.awaitEvent(r.Context(), changed, shutdown)
 		if !ok {
 			return nil
 		}
@@ -123,9 +125,19 @@ func (h *handler) writeEvents(w io.Writer, events []monitor.Event, next uint64) 
 	return nil
 }
 
+// shutdownOf returns a channel that is closed when server, which may be nil, shuts down. Shutdown cancels no request,
+// so it would wait for an event stream until its deadline, and the application would exit without Close.
+func (h *handler) shutdownOf(server *http.Server) <-chan struct{} {
+	done, isKnown := h.servers.LoadOrStore(server, make(chan struct{}))
+	if !isKnown && server != nil {
+		server.RegisterOnShutdown(sync.OnceFunc(func() { close(done.(chan struct{})) }))
+	}
+	return done.(chan struct{})
+}
+
 // awaitEvent waits for the next event, or until a keep-alive is due. It returns false if the stream must
 // close.
-func (h *handler) awaitEvent(ctx context.Context, changed <-chan struct{}) bool {
+func (h *handler) awaitEvent(ctx context.Context, changed, shutdown <-chan struct{}) bool {
 	timer := time.NewTimer(keepAliveInterval)
 	defer timer.Stop()
 	select {
@@ -133,7 +145,7 @@ func (h *handler) awaitEvent(ctx context.Context, changed <-chan struct{}) bool 
 	case <-timer.C:
 	case <-ctx.Done():
 		return false
-	case <-h.shutdown:
+	case <-shutdown:
 		return false
 	}
 	return true

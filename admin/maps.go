@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 )
@@ -77,7 +79,7 @@ func (h *handler) clear(_ http.ResponseWriter, r *request) error {
 			Detail: fmt.Sprintf("to remove all entries, send the header %s: %s", confirmHeader, r.PathValue("map")),
 		}
 	}
-	m, err := h.manager.Map(mapName(r))
+	m, err := h.manager.AwaitMap(r.Context(), mapName(r))
 	if err == nil {
 		err = m.Clear(r.Context())
 	}
@@ -87,9 +89,15 @@ func (h *handler) clear(_ http.ResponseWriter, r *request) error {
 
 // readJSON decodes the request body, and rejects unknown fields.
 func readJSON(r *request, v any) error {
-	d := json.NewDecoder(r.Body)
+	body, err := io.ReadAll(r.Body)
+	if err == nil && !utf8.Valid(body) { // encoding/json would replace the bytes, and so name another key or tag
+		err = errors.New("it is not encoded in UTF-8")
+	}
+	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
-	err := d.Decode(v)
+	if err == nil {
+		err = d.Decode(v)
+	}
 	if err == nil && d.More() {
 		err = errors.New("it contains more than one JSON value")
 	}

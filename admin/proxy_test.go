@@ -95,16 +95,16 @@ func relay(w http.ResponseWriter, resp *http.Response) {
 
 func TestWeakETagsAreAccepted(t *testing.T) {
 	c := newClient(t, Handler(newShop(t), WithoutAuth()))
-	header, _ := c.do("GET /v1/maps/products/entries/1", "", 200)
+	header, _ := c.do("GET /v1/maps/~default/entries/greeting", "", 200)
 	weak := "W/" + strings.TrimPrefix(header.Get("ETag"), "W/")
-	c.with("If-None-Match", weak).do("GET /v1/maps/products/entries/1", "", 304)
-	c.with("If-Match", weak).do("PUT /v1/maps/products/entries/1", "1", 204)
-	c.with("If-Match", weak).do("PUT /v1/maps/products/entries/1", "2", 412)
+	c.with("If-None-Match", weak).do("GET /v1/maps/~default/entries/greeting", "", 304)
+	c.with("If-Match", weak).do("PUT /v1/maps/~default/entries/greeting", "1", 204)
+	c.with("If-Match", weak).do("PUT /v1/maps/~default/entries/greeting", "2", 412)
 }
 
 func TestProxyMayReplaceTheHost(t *testing.T) {
 	c := newClient(t, Handler(newShop(t), WithHosts("ops.example.org"), WithoutAuth()))
-	const set, body = "POST /v1/maps/products/entries:set", `{"key":"1","value":1}`
+	const set, body = "POST /v1/maps/~default/entries:set", `{"key":"1","value":1}`
 	own := c.with("Origin", "http://ops.example.org")
 	own.do(set, body, 200)
 	own.with("Sec-Fetch-Site", "same-site").do(set, body, 403)

@@ -5,7 +5,7 @@ import { data, serverTime } from './data.js'
 import { confirm, toast } from './dialog.js'
 import { $, h } from './dom.js'
 import { bytes, clock, parseDuration, duration } from './format.js'
-import { colored, syntaxError, hex, indent, isPlain } from './json.js'
+import { colored, syntaxError, hex, indent } from './json.js'
 import { choice, expiryOf, hasRole, ttlOf } from './components.js'
 import { redraw } from './redraw.js'
 import { go, link, mapKey, state } from './state.js'
@@ -13,7 +13,7 @@ import { go, link, mapKey, state } from './state.js'
 const MAX_DISPLAYED = 4096 // bytes
 const MAX_EDITABLE = 65536 // bytes; longer values are impractical in a text field
 
-let entry = {} // the displayed entry: { id, at, checked, version, expiry, size, text, octets, error, isMissing }
+let entry = {} // the displayed entry: { id, at, checked, version, expiry, editable, size, text, octets, error, isMissing }
 const edits = new Map() // the open editors by id: { id, at, version, text, error, conflict }
 
 /** entryParams returns an entry's URL parameters. */
@@ -34,9 +34,9 @@ async function refresh(e) {
   if (performance.now() - e.checked < 900) return
   e.checked = performance.now()
   try {
-    const { version, ttl_ms } = (await call('get', e.at, { format: 'none' })).json
+    const { version, ttl_ms, editable } = (await call('get', e.at, { format: 'none' })).json
     const found = version === e.version || data.status.values_hidden ? { version } : await read(e.at)
-    Object.assign(e, found, { expiry: ttl_ms === null ? 0 : serverTime() + ttl_ms, isMissing: false, error: '' })
+    Object.assign(e, found, { expiry: ttl_ms === null ? 0 : serverTime() + ttl_ms, editable, isMissing: false, error: '' })
   } catch (problem) {
     e.isMissing = isMissing(problem)
     e.error = e.isMissing ? '' : explain(problem)
@@ -94,7 +94,7 @@ export function detail(m, changed) {
   ]
 }
 
-const canEdit = e => e.text !== undefined && isPlain(e.text)
+const canEdit = e => e.text !== undefined && e.editable
 
 function value(e) {
   const as = e.text === undefined ? 'hex' : (state.q.as ?? 'json')
@@ -174,17 +174,18 @@ const keyField = m =>
     value: '',
   })
 
-const ttlField = (key, m) =>
+const ttlField = (key, m, keeps) =>
   h(
     'div.form',
     { key },
     h('label', { for: 'new-ttl' }, 'Expires in'),
-    h('input', { id: 'new-ttl', placeholder: m.ttl_ms ? ttlOf(m) + ' (map default)' : m.max_idle_ms ? expiryOf(m) : 'never', autocomplete: 'off', value: '' }),
+    h('input', { id: 'new-ttl', placeholder: keeps ? 'unchanged' : m.ttl_ms ? ttlOf(m) + ' (map default)' : m.max_idle_ms ? expiryOf(m) : 'never', autocomplete: 'off', value: '' }),
   )
 
 function editor(edit, m, changed) {
   const isOutdated = entry.version !== undefined && entry.version !== edit.version
   const { conflict } = edit
+  edit.keepsExpiry = !m.max_idle_ms && !entry.isMissing
   const note = conflict
     ? [
         h('b', 'Not saved.'),
@@ -203,7 +204,7 @@ function editor(edit, m, changed) {
     field(edit.id, edit.text, e => {
       edit.text = e.target.value
     }),
-    ttlField(edit.id + ' ttl', m),
+    ttlField(edit.id + ' ttl', m, edit.keepsExpiry),
     h('p.bad', { role: 'alert' }, edit.error),
     h(
       'div.actions',
@@ -223,20 +224,21 @@ function editor(edit, m, changed) {
 }
 
 /** put writes the editor's value. version is the expected version, or null if the entry must not exist. */
-async function put(at, version) {
+async function put(at, version, keepsExpiry) {
   const text = $('#value').value
   const invalid = syntaxError(text)
   if (invalid) throw new Error('Not saved: invalid JSON: ' + invalid)
   const ttl = $('#new-ttl').value
   const ms = parseDuration(ttl)
   if (ms === undefined) throw new Error(`Not saved: “${ttl}” is not a duration. Enter a duration such as 30 min.`)
-  await call('set', at, { ttl_ms: ttl.trim() ? ms : undefined, ...(version ? { if_version: version } : { if_absent: true }) }, text)
+  const kept = keepsExpiry && version ? entry.expiry && Math.max(Math.round(entry.expiry - serverTime()), 1) : undefined
+  await call('set', at, { ttl_ms: ttl.trim() ? ms : kept, ...(version ? { if_version: version } : { if_absent: true }) }, text)
 }
 
 async function save(edit, changed, version) {
   edit.error = ''
   try {
-    await put(edit.at, version)
+    await put(edit.at, version, edit.keepsExpiry)
     closeEditor(edit, 'Saved.')
     changed()
   } catch (e) {

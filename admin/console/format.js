@@ -51,7 +51,7 @@ export const when = (t, now) => (date(t) === date(now) ? clock(t) : date(t) + ' 
 /** parseDuration parses text such as "1 h 30 min" into milliseconds. It returns 0 for none, and undefined for invalid text. */
 export function parseDuration(text) {
   text = text.trim().toLowerCase()
-  if (text === '' || text === 'none' || text === 'never' || text === '0') return 0
+  if (text === '' || text === 'none' || text === 'never') return 0
   const units = { ms: 1, s: 1e3, sec: 1e3, m: 6e4, min: 6e4, h: 36e5, d: 864e5, day: 864e5, days: 864e5 }
   let sum = 0
   const rest = text.replace(/(\d+(?:\.\d+)?)\s*([a-z]+)\s*/g, (all, n, unit) => (Object.hasOwn(units, unit) ? ((sum += n * units[unit]), '') : all))

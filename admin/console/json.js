@@ -27,9 +27,6 @@ export const indent = text => [...tokens(text)].map(([, t]) => t).join('')
 /** colored returns JSON text as syntax-highlighted elements. */
 export const colored = text => [...tokens(text)].map(([kind, t]) => (kind ? h('span.' + kind, t) : t))
 
-/** isPlain reports whether a client can write a value. JSON does not identify the Go types of arrays and objects. */
-export const isPlain = text => !/^[[{n]/.test(text) || text.startsWith('{"base64":')
-
 /** syntaxError returns the parse error of invalid JSON text, or undefined. */
 export function syntaxError(text) {
   try {

@@ -151,15 +151,12 @@ func TestOperatorRemovesAKeyOfAnInvalidationMap(t *testing.T) {
 		return nil
 	})
 	wantOutput(t, "maps", exitOK, "templates (invalidation)  int", "")
-	if code, _, stderr := command(t, "", "del", "-m", "templates", "7"); code == exitOK ||
-		!strings.Contains(stderr, "invalidate the tag imdgo.key/templates/KEY") {
-		t.Errorf("imdgo del: exit code %d, stderr %q; want an error that names the tag", code, stderr)
-	}
+	wantOutput(t, "del -m templates 7", exitOK, "", "")
 	read()
 	wantOutput(t, "invalidate-tags imdgo.key/templates/7", exitOK, "", "")
 	read()
-	if loads != 2 {
-		t.Errorf("got %d loads, want one before the command and one after it", loads)
+	if loads != 3 {
+		t.Errorf("got %d loads, want one before the commands and one after each", loads)
 	}
 }
 
@@ -187,7 +184,7 @@ func TestDataCommands(t *testing.T) {
 	wantOutput(t, "set greeting x -if-absent", exitVersionMismatch, "", "version mismatch")
 	wantOutput(t, "set greeting x -if-version 1", exitVersionMismatch, "", "version mismatch")
 	wantOutput(t, "set greeting x -if-version one", exitUsage, "", "one")
-	wantOutput(t, "set -m prices 7 text", exitOK, "", "")
+	wantOutput(t, "set -m prices 7 text", exitUsage, "", "float64")
 	wantOutput(t, `set object {"a":1}`, exitUsage, "", "delete the entry")
 	wantOutput(t, `set object {"a":1} -text`, exitOK, "", "")
 	if v, _ := c.Get("object"); v != `{"a":1}` {

@@ -40,11 +40,15 @@ func (b batcher) addKey(ctx context.Context, key Key) (*shardBatch, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.batches[i] == nil {
-		b.batches[i] = &shardBatch{shard: b.shards[i]}
+	return b.addKeyTo(i, key), nil
+}
+
+func (b batcher) addKeyTo(shard int, key Key) *shardBatch {
+	if b.batches[shard] == nil {
+		b.batches[shard] = &shardBatch{shard: b.shards[shard]}
 	}
-	b.batches[i].keys = append(b.batches[i].keys, key.Encoded)
-	return b.batches[i], nil
+	b.batches[shard].keys = append(b.batches[shard].keys, key.Encoded)
+	return b.batches[shard]
 }
 
 func (b batcher) addEntry(ctx context.Context, key Key, v Value) error {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
@@ -28,6 +29,7 @@ type Entry struct {
 	// for all other types.
 	Stored    []byte
 	Raw       bool // Stored holds the bytes of a string or a []byte
+	Editable  bool // Set may replace the value; only Read reports it
 	Version   uint64
 	ExpiresAt time.Time // zero if the entry does not expire
 }
@@ -39,12 +41,12 @@ type Entry struct {
 // digits, and a struct or another array as a JSON array. Values are JSON, in which bytes that are not valid
 // UTF-8 appear as {"base64": "…"}.
 //
-// A Map reads any value, but writes only strings, numbers, booleans and bytes. For other values it returns
-// ErrInvalid, because JSON does not determine their Go types. It cannot check a value against the
-// application's type either. If that type cannot hold the value, the application's Get reports a miss, and
-// its GetOrLoad replaces the entry. Values are written in the encoding that the application used last, and
-// without a schema version. They are not marked, so a map with a TagsFunc does not read them.
+// A Map reads any value, but writes only strings, numbers, booleans and bytes. It writes through a handle that the
+// application has opened in this process, which gives the type, the schema version, the tags and the TTL. Without one,
+// it takes the type from the old value, writes no version, and refuses to replace an entry that has tags.
 type Map struct {
+	OmitsJSON bool // leave Entry.JSON nil, which saves converting the values; set it before the first read
+
 	kv            *kv.Map
 	typed         bytesMap
 	keyKind       value.KeyKind
@@ -68,7 +70,16 @@ func (m *Manager) Map(name string) (opened *Map, err error) {
 	keys := group.EntryKeyKind(existing.Target.Type)
 	values := existing.Target.Format.Encoding()
 	typed := kv.NewTyped[string, []byte](existing)
-	return &Map{existing, &typed, keys, value.Encoding(values)}, nil
+	return &Map{kv: existing, typed: &typed, keyKind: keys, valueEncoding: value.Encoding(values)}, nil
+}
+
+// AwaitMap is like [Manager.Map], but first waits until this node knows whether the map exists, and holds its entries.
+func (m *Manager) AwaitMap(ctx context.Context, name string) (opened *Map, err error) {
+	defer errs.Catch(m.store.Fail, &err)
+	if err := m.store.AwaitMap(forward.WaitForLeader(ctx), name); err != nil {
+		return nil, errs.Wrap("opening", name, err)
+	}
+	return m.Map(name)
 }
 
 // IsRaw reports whether m writes strings or bytes, which are stored unchanged.
@@ -85,14 +96,19 @@ func (m *Map) Read(ctx context.Context, key string, linearizable bool) (Entry, e
 	if err != nil {
 		return Entry{}, m.kv.Wrap("reading", err)
 	}
-	return m.newEntry(key, stored, &hit.Entry), nil
+	e := m.newEntry(key, stored, &hit.Entry)
+	_, _, err = m.writerFor(&hit.Entry)
+	e.Editable = err == nil
+	return e, nil
 }
 
 func (m *Map) newEntry(key string, stored []byte, e *group.Entry) Entry {
 	encoding := value.Encoding(e.Format.Encoding())
-	text, err := value.JSON(encoding, stored)
-	if err != nil {
-		text = nil
+	var text []byte
+	if !m.OmitsJSON {
+		if converted, err := value.JSON(encoding, stored); err == nil {
+			text = converted
+		}
 	}
 	meta := m.kv.Meta(e)
 	return Entry{Key: key, JSON: text, Stored: stored, Raw: encoding == value.Raw, Version: meta.Version,
@@ -110,27 +126,27 @@ func (m *Map) options(ttl *time.Duration) (opts kv.WriteOptions) {
 
 // Set stores a value under key.
 func (m *Map) Set(ctx context.Context, key string, value []byte, ttl *time.Duration) error {
-	k, v, err := m.parse(ctx, key, value)
+	h, k, v, err := m.parse(ctx, key, value, m.options(ttl))
 	if err != nil {
 		return m.kv.Wrap("setting entry", err)
 	}
-	return m.kv.Set(forward.WaitForLeader(ctx), k, v, m.options(ttl))
+	return h.Set(forward.WaitForLeader(ctx), k, v, m.options(ttl))
 }
 
 // SetIfVersion stores a value if the entry's version is old. Version 0 matches a missing entry.
 func (m *Map) SetIfVersion(ctx context.Context, key string, old uint64, value []byte,
 	ttl *time.Duration) (version uint64, stored bool, err error) {
-	k, v, err := m.parse(ctx, key, value)
+	h, k, v, err := m.parse(ctx, key, value, m.options(ttl))
 	if err != nil {
 		return 0, false, m.kv.Wrap("conditionally setting entry", err)
 	}
-	return m.kv.SetIfVersion(forward.WaitForLeader(ctx), k, old, v, m.options(ttl))
+	return h.SetIfVersion(forward.WaitForLeader(ctx), k, old, v, m.options(ttl))
 }
 
-// Delete removes the entries under keys.
+// Delete removes the entries under keys. In an invalidation map, it removes their values from all members.
 func (m *Map) Delete(ctx context.Context, keys ...string) error {
-	if err := m.checkDeletable(); err != nil {
-		return m.kv.Wrap("deleting entries", err)
+	if m.IsInvalidation() {
+		return m.kv.Wrap("deleting entries", m.invalidate(ctx, keys))
 	}
 	encoded := make([]kv.Key, len(keys))
 	for i, key := range keys {
@@ -146,19 +162,37 @@ func (m *Map) Delete(ctx context.Context, keys ...string) error {
 // DeleteIfVersion removes the entry under key if its version is old.
 func (m *Map) DeleteIfVersion(ctx context.Context, key string, old uint64) (deleted bool, err error) {
 	k, err := m.parseKey(key)
-	if err := cmp.Or(m.checkDeletable(), err); err != nil {
+	if m.IsInvalidation() {
+		err = errTrackingEntry
+	}
+	if err != nil {
 		return false, m.kv.Wrap("conditionally deleting entry", err)
 	}
 	return m.kv.DeleteIfVersion(forward.WaitForLeader(ctx), k, old)
 }
 
-// checkDeletable rejects an invalidation map, where deleting an entry would remove the value of only one node.
-func (m *Map) checkDeletable() error {
-	if !m.kv.Target.Type.IsInvalidation() {
-		return nil
+// IsInvalidation reports whether m is an invalidation map.
+func (m *Map) IsInvalidation() bool { return m.kv.Target.Type.IsInvalidation() }
+
+var errTrackingEntry = errs.Invalidf("the entries of an invalidation map only track the values of its members: " +
+	"to remove a value from all, delete the key that your program uses, without a condition")
+
+// trackingKey matches the keys that an invalidation map lists, which show only the start of the application's.
+var trackingKey = regexp.MustCompile(`#[0-9a-f]{16}$`)
+
+func (m *Map) invalidate(ctx context.Context, keys []string) error {
+	kind := value.KeyKind(m.kv.Target.Type.KeyKind())
+	tags := make([]string, len(keys))
+	for i, key := range keys {
+		encoded, err := value.ParseKey(kind, key)
+		if trackingKey.MatchString(key) {
+			return errTrackingEntry
+		} else if err != nil {
+			return errs.Invalidf("%w", err)
+		}
+		tags[i] = m.kv.KeyTag(value.KeyText(kind, encoded))
 	}
-	return errs.Invalidf("each member has its own entries in an invalidation map: to remove KEY from all, "+
-		"invalidate the tag %s", m.kv.KeyTag("KEY"))
+	return m.kv.Store.DeleteTags(forward.WaitForLeader(ctx), tags)
 }
 
 // Expire replaces the TTL of the entry under key.
@@ -173,6 +207,9 @@ func (m *Map) Expire(ctx context.Context, key string, ttl time.Duration) (found 
 // Persist removes the TTL of the entry under key.
 func (m *Map) Persist(ctx context.Context, key string) (found bool, err error) {
 	k, err := m.parseKey(key)
+	if m.kv.HandleFor(&group.Entry{}).Idle != 0 {
+		err = errs.Invalidf("an entry of a map with MaxIdle must expire")
+	}
 	if err != nil {
 		return false, m.kv.Wrap("removing a TTL", err)
 	}
@@ -190,29 +227,61 @@ func (m *Map) parseKey(key string) (kv.Key, error) {
 	return m.typed.Key(k), nil
 }
 
-func (m *Map) parse(ctx context.Context, key string, text []byte) (k kv.Key, v kv.Value, err error) {
-	k, err = m.parseKey(key)
+// parse returns the arguments of a write, and the handle that submits it.
+func (m *Map) parse(ctx context.Context, key string, text []byte,
+	opts kv.WriteOptions) (h *kv.Map, k kv.Key, v kv.Value, err error) {
+	if k, err = m.parseKey(key); err != nil {
+		return nil, k, v, err
+	}
+	latest := kv.ReadOptions{Guarantee: node.Guarantee{Linearizable: true}, Explicit: true}
+	stored, old, err := m.typed.Read(forward.WaitForLeader(ctx), k.Encoded, latest)
+	if err != nil && !errors.Is(err, errs.ErrNotFound) {
+		return nil, k, v, err
+	}
+	h, plan, err := m.writerFor(&old.Entry)
 	if err != nil {
-		return k, v, err
+		return nil, k, v, err
 	}
-	v.Bytes, err = value.FromJSON(m.valueEncoding, text)
+	encoding := value.Encoding(h.Target.Format.Encoding())
+	if plan != nil {
+		v.Bytes, err = plan.FromJSON(text)
+	}
+	mayChangeType := h.Schema.Plan.IsUntyped() && !old.Format.Versioned()
+	if plan == nil || (err != nil && mayChangeType) {
+		v.Bytes, err = value.FromJSON(encoding, text)
+	}
 	if err != nil {
-		return k, v, errs.Invalidf("%w", err)
+		return nil, k, v, errs.Invalidf("%w", err)
 	}
-	if !m.IsRaw() && value.IsInteger(v.Bytes) {
-		v.Bytes, err = m.keepInt(ctx, k, v.Bytes)
+	if encoding != value.Raw && value.IsInteger(v.Bytes) { // the application may assert that an any holds an int
+		v.Bytes = value.KeepInt(stored, v.Bytes)
 	}
-	return k, v, err
+	k, err = h.Prepare(k.Encoded, &v, &opts)
+	return h, k, v, err
 }
 
-// keepInt makes an integer an int if it replaces one in a map of any, because the application may assert that type.
-func (m *Map) keepInt(ctx context.Context, k kv.Key, integer []byte) ([]byte, error) {
-	opts := kv.ReadOptions{Guarantee: node.Guarantee{Linearizable: true}, Explicit: true}
-	old, _, err := m.typed.Read(forward.WaitForLeader(ctx), k.Encoded, opts)
-	if err != nil && !errors.Is(err, errs.ErrNotFound) {
-		return nil, err
+// writerFor returns the handle that can replace old, which may be missing, and the plan of the new value, if it is
+// known.
+func (m *Map) writerFor(old *group.Entry) (h *kv.Map, plan *value.Plan, err error) {
+	const advice = "which only your program can write: delete the entry, and let your program load it again"
+	h = m.kv.HandleFor(old)
+	switch {
+	case m.IsInvalidation():
+		return nil, nil, errTrackingEntry
+	case old.Format.Marked() && !h.HasTags():
+		return nil, nil, fmt.Errorf("%w: the entry has tags, which this member cannot compute: "+
+			"send the write to a member that uses the entry", errs.ErrMapMismatch)
+	case !h.Schema.Plan.IsEditable():
+		return nil, nil, errs.Invalidf("the map's values are of type %.80s, %s", h.Schema.ValueType, advice)
+	case h.Schema.Versioned:
+		return h, h.Schema.Plan, nil
+	case old.Format.Encoding() != uint8(value.Msgpack) || h.Target.Format.Encoding() != uint8(value.Msgpack):
+		return h, nil, nil
 	}
-	return value.KeepInt(old, integer), nil
+	if plan = value.PlanLike(old.Bytes, old.Format.Versioned()); plan == nil {
+		return nil, nil, errs.Invalidf("the entry holds a value of a type %s", advice)
+	}
+	return h, plan, nil
 }
 
 // maxScanBytes is the size at which Scan ends a page. Each entry counts with its key, its stored value and

@@ -219,8 +219,7 @@ func TestSchemaVersions(t *testing.T) {
 			ok(t, tool.Set(ctx, "k", []byte("2"), nil))
 			e, err := tool.Read(ctx, "old", true)
 			ok(t, err)
-			wantResults(t, string(e.JSON), `"text"`, result(e.Raw), "true", entryOf(numbers, "k"), "2 <nil>",
-				entryOf(openOn[int](t, s, "n2", imdgo.SchemaVersion(1)), "k"), "2 <nil>")
+			wantResults(t, string(e.JSON), `"text"`, result(e.Raw), "true", entryOf(numbers, "k"), "2 <nil>")
 		}},
 		{"another key type needs another name", func(t *testing.T, s *fixture) {
 			ok(t, openOn[int](t, s, "n1").Set(ctx, "k", 1))

@@ -126,8 +126,7 @@ func TestMapsWithAndWithoutTagsFunc(t *testing.T) {
 			plain := openOn[int](t, s, "n1", imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Second))
 			tagged := openOn[int](t, s, "n2", tea)
 			for name, write := range map[string]func(){
-				"Set":      func() { ok(t, plain.Set(ctx, "k", 2)) },
-				"operator": func() { ok(t, rawMap(t, s.Node("n1").Cache, s.name).Set(ctx, "k", []byte("2"), nil)) },
+				"Set": func() { ok(t, plain.Set(ctx, "k", 2)) },
 				"Update of a missing entry": func() {
 					ok(t, plain.Delete(ctx, "k"))
 					_, err := plain.Update(ctx, "k", func(int, bool) (int, error) { return 2, nil })

@@ -194,7 +194,7 @@ func ParseKey(kind KeyKind, text string) (encoded string, err error) {
 		}
 		return string(binary.BigEndian.AppendUint64(nil, n)), nil
 	case Bytes16:
-		b, err := hex.DecodeString(text)
+		b, err := hex.DecodeString(strings.ReplaceAll(text, "-", "")) // as in a UUID
 		if err != nil || len(b) != 16 {
 			return "", fmt.Errorf("key %q is not 32 hexadecimal digits", text)
 		}

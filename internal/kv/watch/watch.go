@@ -32,6 +32,8 @@ const (
 	readablePollInterval = 10 * time.Millisecond
 	// borrowTime is how long watchers have to read the expirations that exceed the limit of the change logs.
 	borrowTime = 5 * time.Second
+	// outageInterval is how often watchers are resynced in an outage, in which entries expire without a change.
+	outageInterval = 5 * time.Second
 )
 
 // Registry holds the dispatchers of all maps that are watched on this node.
@@ -45,6 +47,8 @@ type Registry struct {
 	Readable func() error
 	// IsExpired reports whether reads on this node treat an entry with this expiry as expired.
 	IsExpired func(expiry int64) bool
+	// Outage returns the ID of this node's current outage, or 0.
+	Outage func() uint64
 	// Fail stops the node after a panic.
 	Fail func(error)
 
@@ -200,7 +204,9 @@ func (d *dispatcher) schedule(w *Watcher) (ready bool) {
 func (d *dispatcher) run(ctx context.Context) {
 	defer close(d.stopped)
 	var trim <-chan time.Time // fires when the changes before trimEnd may be dropped
-	var trimEnd uint64
+	var trimEnd, outage uint64
+	outageCheck := time.NewTicker(outageInterval)
+	defer outageCheck.Stop()
 	start := time.Now()
 	retry := false
 	for ctx.Err() == nil {
@@ -219,6 +225,8 @@ func (d *dispatcher) run(ctx context.Context) {
 			case <-trim:
 				d.log.Trim(trimEnd)
 				trim = nil
+			case <-outageCheck.C:
+				outage = d.checkOutage(outage)
 			case <-d.log.Changed:
 			case <-later:
 				retry = true
@@ -314,6 +322,20 @@ func (d *dispatcher) checkExtensions() {
 			d.resync(watchers)
 		}
 	}
+}
+
+// checkOutage resyncs all watchers if the previous outage still lasts, and returns the current one.
+func (d *dispatcher) checkOutage(previous uint64) uint64 {
+	outage := d.Outage()
+	if outage != 0 && outage == previous {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.resync(d.wholeMap)
+		for _, watchers := range d.byKey {
+			d.resync(watchers)
+		}
+	}
+	return outage
 }
 
 // resync schedules an empty batch for each watcher, which tells its consumer that changes may have been

@@ -31,6 +31,7 @@ func newFixture(t testing.TB) *fixture {
 	r.Balancer.LimitChanges(1 << 20)
 	r.table = r.Table(target.Name)
 	r.registry = &Registry{Closing: t.Context(), Start: func(f func()) bool { go f(); return true }}
+	r.registry.Outage = func() uint64 { return 0 }
 	r.registry.Readable = func() error {
 		if r.unreadable.Load() {
 			return errors.New("node is not readable")

@@ -34,9 +34,10 @@ type Entry struct {
 	KeyBase64  string `json:"key_base64,omitempty"`  // set if the key is not valid UTF-8
 	KeyEscaped string `json:"key_escaped,omitempty"` // set if Escape changes the key
 	Version    uint64 `json:"version,string"`
-	TTL        *int64 `json:"ttl_ms"`        // null: no expiry
-	Size       int    `json:"size"`          // size of the stored value, in bytes
-	Raw        bool   `json:"raw,omitempty"` // the map's values are strings or bytes
+	TTL        *int64 `json:"ttl_ms"`             // null: no expiry
+	Size       int    `json:"size"`               // size of the stored value, in bytes
+	Raw        bool   `json:"raw,omitempty"`      // the map's values are strings or bytes
+	Editable   bool   `json:"editable,omitempty"` // this member can write the value; only get reports it
 	Stored     []byte `json:"stored,omitzero"`
 	// Value must stay last. The console extracts it as text, because JavaScript would round large numbers.
 	Value json.RawMessage `json:"value,omitempty"`

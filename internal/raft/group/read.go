@@ -113,6 +113,10 @@ type Cursor struct {
 	Node   string `msgpack:"node"`   // the node being scanned; After is valid only on that node
 	Resets uint64 `msgpack:"resets"` // that node's count of state resets; a reset invalidates After
 	After  uint64 `msgpack:"after"`  // node-local sequence number of the last entry scanned
+
+	// Until is the number of the last entry when the scan started. Without it, a scan that is slower than the writers
+	// would never end.
+	Until uint64 `msgpack:"until,omitempty"`
 }
 
 // PageRequest holds the parameters of a request for a [Page].
@@ -148,14 +152,19 @@ func EntryKeyKind(t command.MapType) value.KeyKind {
 // Page returns a page of entries from the local state. If the state was reset since the cursor was
 // issued, the scan restarts at the first entry. ok is false if the state was reset during the call.
 func (g *Group) Page(t *fsm.Table, kind command.MapType, req PageRequest) (p Page, ok bool) {
-	p.Next = Cursor{Node: req.From.Node, Resets: g.State.Resets()}
+	p.Next = Cursor{Node: req.From.Node, Resets: g.State.Resets(), Until: req.From.Until}
 	if req.From.Resets != p.Next.Resets {
 		req.From.After = 0
 	}
+	if req.From.After == 0 || p.Next.Until == 0 {
+		p.Next.Until = t.LastNumber()
+	}
 	keys := EntryKeyKind(kind)
 	size := 0
+	isNew := false
 	p.Next.After, p.More = t.Page(kind, req.From.After, func(e *store.Entry, v *store.Value) bool {
-		if size > maxPageBytes || len(p.Entries) >= req.Limit {
+		isNew = e.Number() > p.Next.Until
+		if isNew || size > maxPageBytes || len(p.Entries) >= req.Limit {
 			return false
 		}
 		size++ // count skipped entries too, so the scan ends even if no key matches
@@ -166,6 +175,7 @@ func (g *Group) Page(t *fsm.Table, kind command.MapType, req PageRequest) (p Pag
 		}
 		return true
 	})
+	p.More = p.More && !isNew
 	if t.Is(kind) {
 		p.Len = t.Len()
 	}

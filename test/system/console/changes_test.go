@@ -57,6 +57,14 @@ func TestEditingAnEntry(t *testing.T) {
 	p.click("Change")
 	p.waitForText("The entry expires in 5 min", "4 min 5")
 
+	p.click("Edit")
+	p.fill("#value", "7")
+	p.click("Save")
+	p.waitFor(`document.querySelector('pre.value')?.innerText === '7'`)
+	if ttl, _ := m.TTL("kettle"); ttl < 4*time.Minute || ttl > 5*time.Minute {
+		t.Errorf("after an edit, the TTL is %v, want it unchanged", ttl)
+	}
+
 	p.click("New")
 	p.fill("#new-key", "a/b ü?#")
 	p.fill("#value", "1234")
