@@ -102,7 +102,10 @@ func (t *tokenFile) check(r *http.Request, host string) (role, error) {
 			retry:  true,
 		}
 	}
-	given, _ := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
+	given := r.Header.Get("Authorization")
+	if scheme, rest, _ := strings.Cut(given, " "); strings.EqualFold(scheme, "Bearer") {
+		given = strings.TrimLeft(rest, " ")
+	}
 	hash := sha256.Sum256([]byte(given))
 	granted := role(0)
 	for _, known := range t.tokens {

@@ -102,6 +102,9 @@ func writeProblem(w http.ResponseWriter, p problem) {
 		p.Type = "about:blank"
 	}
 	w.Header().Set("Content-Type", "application/problem+json")
+	if p.Status == http.StatusUnauthorized {
+		w.Header().Set("WWW-Authenticate", `Bearer realm="imdgo"`)
+	}
 	if p.retry {
 		w.Header().Set("Retry-After", strconv.Itoa(1))
 	}
