@@ -13,12 +13,14 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/textfile"
 )
 
 const (
@@ -173,6 +175,9 @@ func isUnchanged(before, after os.FileInfo) bool {
 	return os.SameFile(before, after) && before.ModTime().Equal(after.ModTime()) && before.Size() == after.Size()
 }
 
+// afterToken matches a comment or a second role on the line of a token. Other words may belong to a passphrase.
+var afterToken = regexp.MustCompile(`(?i)\s(#|(metrics|read|write|admin):)`)
+
 func readTokens(path string) (tokens []token, err error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -186,18 +191,25 @@ func readTokens(path string) (tokens []token, err error) {
 	if len(b) > maxTokenFileSize {
 		return nil, fmt.Errorf("token file %s is larger than %d bytes", path, maxTokenFileSize)
 	}
-	lines := bufio.NewScanner(bytes.NewReader(b))
+	lines := bufio.NewScanner(textfile.NewReader(bytes.NewReader(b)))
 	for n := 1; lines.Scan(); n++ {
 		line := strings.TrimSpace(lines.Text())
 		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
 		name, secret, _ := strings.Cut(line, ":")
-		granted := role(slices.Index(roleNames, strings.TrimSpace(name)))
+		granted := role(slices.Index(roleNames, strings.ToLower(strings.TrimSpace(name))))
 		secret = strings.TrimSpace(secret)
 		if granted < scraper || len(secret) < minTokenLength {
 			return nil, fmt.Errorf("%s, line %d: want role:token, where role is metrics, read, write or admin, "+
 				"and token has at least %d characters", path, n, minTokenLength)
+		}
+		if strings.ContainsAny(secret[:1], `#$%<{"'`) { // anyone could guess it
+			return nil, fmt.Errorf("%s, line %d: the token starts with %c, like a comment, a quote or a placeholder: "+
+				"generate one with: openssl rand -hex 16", path, n, secret[0])
+		}
+		if afterToken.MatchString(secret) { // it would become part of the token
+			return nil, fmt.Errorf("%s, line %d: put each comment and each token on a line of its own", path, n)
 		}
 		tokens = append(tokens, token{sha256.Sum256([]byte(secret)), granted})
 	}

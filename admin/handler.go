@@ -72,7 +72,9 @@ func HideValues() Option { return func(o *options) { o.hideValues = true } }
 // Bearer <token>" header. The probes and the console's static files need no token.
 //
 // Each line of the file has the form role:token; lines that start with # are comments. A token must
-// be at least 15 characters long, such as the output of "openssl rand -hex 16". The roles are:
+// be at least 15 characters long, such as the output of "openssl rand -hex 16". It must not start
+// with a quote or any of #$%<{, as comments and placeholders do, and nothing may follow it on
+// its line. The file is UTF-8, or UTF-16 with a byte order mark. The roles are:
 //
 //   - metrics, which can only read /metrics;
 //   - read, which cannot modify anything, but sees all keys, and so the tokens of sessions;

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
+	"github.com/inelpandzic/imdgo/internal/textfile"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -165,12 +166,13 @@ const (
 
 // baseURL returns the URL of the management API. The host defaults to localhost, and the port to 6801.
 func (c *cli) baseURL() string {
+	addr := strings.TrimSuffix(strings.TrimSpace(c.addr), "/")
 	if strings.Contains(c.addr, "://") {
-		return strings.TrimSuffix(c.addr, "/")
+		return addr
 	}
-	host, port, err := net.SplitHostPort(c.addr)
+	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		host = strings.Trim(c.addr, "[]")
+		host = strings.Trim(addr, "[]")
 		port = "6801"
 	}
 	scheme := "http://"
@@ -203,12 +205,17 @@ func (c *cli) send(r request) (*http.Response, error) {
 	for name, value := range r.header {
 		out.Header.Set(name, value)
 	}
-	if file := os.Getenv("IMDGO_TOKEN_FILE"); file != "" {
-		token, err := os.ReadFile(file)
+	tokenFile := os.Getenv("IMDGO_TOKEN_FILE")
+	if tokenFile != "" {
+		text, err := textfile.Read(tokenFile)
 		if err != nil {
 			return nil, fmt.Errorf("reading the token: %w", err)
 		}
-		out.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
+		token := strings.TrimSpace(string(text))
+		if strings.ContainsAny(token, "\r\n") {
+			return nil, fmt.Errorf("%s has several lines: it must contain only the token", tokenFile)
+		}
+		out.Header.Set("Authorization", "Bearer "+token)
 	}
 	client := *c.http
 	client.Timeout = readTimeout
@@ -231,6 +238,9 @@ func (c *cli) send(r request) (*http.Response, error) {
 	isComplete := p.Detail != "" && (!r.isWrite || p.Applied != "")
 	if err != nil || !isComplete {
 		return nil, c.proxyError(r, resp)
+	}
+	if p.Status == http.StatusUnauthorized && tokenFile != "" {
+		p.Detail = "invalid token: " + tokenFile + " must contain a token of the server, without its role or quotes"
 	}
 	return nil, p
 }
@@ -273,7 +283,7 @@ func (c *cli) unreachableError(r request, err error, connected bool) error {
 func newClient() (*http.Client, error) {
 	config := new(tls.Config)
 	if file := os.Getenv("IMDGO_CA"); file != "" {
-		pem, err := os.ReadFile(file)
+		pem, err := textfile.Read(file)
 		if err != nil {
 			return nil, fmt.Errorf("reading IMDGO_CA: %w", err)
 		}
@@ -283,8 +293,10 @@ func newClient() (*http.Client, error) {
 		}
 	}
 	if file := os.Getenv("IMDGO_CERT"); file != "" {
-		certificate, err := tls.LoadX509KeyPair(file, os.Getenv("IMDGO_KEY"))
-		if err != nil {
+		chain, chainErr := textfile.Read(file)
+		key, keyErr := textfile.Read(os.Getenv("IMDGO_KEY"))
+		certificate, err := tls.X509KeyPair(chain, key)
+		if err := cmp.Or(chainErr, keyErr, err); err != nil {
 			return nil, fmt.Errorf("reading IMDGO_CERT and IMDGO_KEY: %w", err)
 		}
 		config.Certificates = []tls.Certificate{certificate}

@@ -74,6 +74,9 @@ func split(addr string) (host, port string, err error) {
 	if strings.Contains(addr, "/") {
 		return "", "", errors.New("it looks like a URL; use host or host:port")
 	}
+	if _, err := strconv.ParseUint(addr, 10, 16); err == nil {
+		return "", "", errors.New("it looks like a port; use host:port")
+	}
 	if !strings.Contains(addr, ":") {
 		return addr, DefaultPort, nil
 	}
