@@ -16,9 +16,6 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// farDelay is the one-way delay between the leader and the reader of a farCluster.
-const farDelay = 20 * time.Millisecond
-
 func TestNoNodeServesAnInvalidatedValue(t *testing.T) {
 	t.Parallel()
 	runFar(t, "an entry", 3, func(t *testing.T, c *farCluster) {

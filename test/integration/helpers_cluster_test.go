@@ -243,6 +243,9 @@ func delayLinks(c *imdgotest.Cluster, maxDelay time.Duration, random *rand.Rand)
 	}
 }
 
+// farDelay is the one-way delay between the leader and the reader of a farCluster.
+const farDelay = 20 * time.Millisecond
+
 // A farCluster has a reader that is far from the leader, so that no commit waits for it.
 type farCluster struct {
 	*imdgotest.Cluster
