@@ -1,0 +1,83 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/wait"
+)
+
+// maxCallbackWait is how long Close waits for user callbacks that ignore their context.
+const maxCallbackWait = 5 * time.Second
+
+// minCloseTimeout keeps a timeout that was chosen for requests from making Close count as a crash.
+const minCloseTimeout = time.Second
+
+// DiscardInvalidations keeps Close from waiting for pending invalidations, and from checking out.
+func (s *Store) DiscardInvalidations() {
+	if s.checkIns != nil {
+		s.checkIns.Stop()
+	}
+	_ = s.invalidations.Flush(noWait) // the errors are kept, and Close returns them
+	_ = s.writes.finish(noWait)
+}
+
+// beginClose waits for the running writes, then until the pending invalidations are applied, and marks the store as
+// closed. If none is lost, it checks this process out. All but the first step share one timeout.
+func (s *Store) beginClose(ctx context.Context) (wasClosed bool, lost error) {
+	running := s.writes.finish(ctx)
+	if running != nil {
+		s.node.StayMember()
+	}
+	ctx, cancel := context.WithTimeout(ctx, max(s.Config.Timeout, minCloseTimeout))
+	defer cancel()
+	// Wait even if the node has found no cluster so far. It may be about to, and the entries there would stay stale.
+	lost = errors.Join(running, s.invalidations.Flush(ctx))
+	wasClosed = s.closed.Swap(true)
+	if lost != nil {
+		return wasClosed, lost
+	}
+	s.checkOutOnce.Do(func() { s.checkOut(ctx) })
+	if s.numWaiting.Load() > 0 { // stopping the node would end their wait early
+		s.node.Confirmations.Await(ctx)
+	}
+	return wasClosed, nil
+}
+
+// Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.
+func (s *Store) Close(stopObservers func()) error {
+	_, lost := s.beginClose(context.Background())
+	return errs.Wrap("closing", "", errors.Join(lost, s.shutDown(stopObservers, s.node.Close)))
+}
+
+// Leave is like Close, but also removes the node from its cluster.
+func (s *Store) Leave(ctx context.Context, stopObservers func()) error {
+	if s.IsClient() {
+		return errs.Wrap("leaving", "", s.Err())
+	}
+	if !s.closed.Load() { // a closing node stays a member
+		s.node.AnnounceLeave()
+	}
+	wasClosed, lost := s.beginClose(ctx)
+	if wasClosed {
+		return errs.Wrap("leaving", "", errs.ErrClosed)
+	}
+	err := s.shutDown(stopObservers, func() error { return s.node.Leave(ctx) })
+	return errs.Wrap("leaving", "", errors.Join(lost, err))
+}
+
+func (s *Store) shutDown(stopObservers func(), stopNode func() error) error {
+	defer s.Config.Close()
+	s.goroutines.Close()
+	s.cancel()
+	stopObservers()
+	err := stopNode()
+	finished := wait.WithTimeout(maxCallbackWait, s.goroutines.Wait)
+	if !finished {
+		s.Log.Warn("cache closed while a GetOrLoad or Update callback was still running",
+			"event", "callback_still_running")
+	}
+	return err
+}

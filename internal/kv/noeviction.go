@@ -1,0 +1,21 @@
+package kv
+
+import "github.com/inelpandzic/imdgo/internal/encoding/command"
+
+// This file tells whether there are entries that nothing can reload, such as sessions.
+
+// HasNoEvictionMap reports whether this process has opened a map with the policy NoEviction.
+func (s *Store) HasNoEvictionMap() bool { return s.hasNoEvictionMap.Load() }
+
+// mayHaveTaggedSessions reports whether a map without eviction may hold tagged entries. The registry does not record
+// tags, so a map counts unless this process has opened it without them.
+func (s *Store) mayHaveTaggedSessions() bool {
+	for id, r := range s.node.MetadataState().Registry.Registrations() {
+		policy := r.Declared[command.FieldPolicy]
+		_, isUntagged := s.untaggedMaps.Load(id.Name)
+		if policy.Valid && policy.Value == uint64(command.NoEviction) && !isUntagged {
+			return true
+		}
+	}
+	return s.hasTaggedSessions.Load()
+}
