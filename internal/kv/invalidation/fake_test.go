@@ -44,6 +44,7 @@ type node struct {
 	limit, reserved          atomic.Int64
 	partitions, maxOperation atomic.Int64
 	outages                  sync.Map // of groups
+	keepsTags                atomic.Bool
 
 	mu       sync.Mutex // guards the fields below
 	log      strings.Builder
@@ -67,6 +68,7 @@ func run(t *testing.T, test func(*testing.T, *node)) {
 			Node:       n,
 			Cluster:    n,
 			Memory:     n,
+			KeepsTags:  n.keepsTags.Load,
 			Goroutines: &goroutines,
 			Closing:    t.Context(),
 			Timeout:    timeout,

@@ -43,34 +43,45 @@ func (q *Queue) enforceMemoryLimit() {
 			failing = append(failing, c)
 		}
 	}
-	keepsTags := len(failing) > 0 && q.cfg.KeepsTags != nil && q.cfg.KeepsTags()
-	var total, kept int64
-	for len(failing) > 0 {
-		var largest Map
-		largest, total, kept = measure(q.batches, failing, keepsTags)
-		if total == 0 || total <= q.cfg.Memory.Limit() {
-			break
-		}
-		q.widen(q.batches, failing, largest)
-		q.compact(0)
+	limit := q.cfg.Memory.Limit()
+	u := measure(q.batches, failing, false)
+	keepsTags := u.exceeds(limit) && q.cfg.KeepsTags()
+	if keepsTags {
+		u = measure(q.batches, failing, true)
 	}
-	q.refusesTags = kept > q.cfg.Memory.Limit()
-	total += kept
+	for u.exceeds(limit) {
+		q.widen(q.batches, failing, u.largest)
+		q.compact(0)
+		u = measure(q.batches, failing, keepsTags)
+	}
+	q.refusesTags = u.keptTags > limit
+	total := u.widenable + u.keptTags
 	previous := q.reservedBytes.Swap(total)
 	if total != previous {
 		q.cfg.Memory.Reserve(total - previous)
 	}
 }
 
-// measure returns the memory that the groups retain in the batches, and the map with the largest share of it, which
-// is the zero value for the tags. With keepsTags, it returns the memory of the tags separately.
-func measure(batches []*batch, cursors []*cursor, keepsTags bool) (largest Map, total, kept int64) {
+// A usage is the memory that some groups retain in some batches.
+type usage struct {
+	widenable int64 // of the removals that may be widened
+	largest   Map   // has the largest share of widenable; the zero value stands for the tags
+	keptTags  int64 // of the tags that must stay exact
+}
+
+func (u usage) exceeds(limit int64) bool { return u.widenable > max(limit, 0) }
+
+// measure returns the usage of the groups in the batches.
+func measure(batches []*batch, cursors []*cursor, keepsTags bool) (u usage) {
+	if len(cursors) == 0 {
+		return u
+	}
 	shares := make(map[Map]int64)
 	count := func(m Map, bytes int64) {
-		total += bytes
+		u.widenable += bytes
 		shares[m] += bytes
-		if shares[m] > shares[largest] {
-			largest = m
+		if shares[m] > shares[u.largest] {
+			u.largest = m
 		}
 	}
 	for _, b := range batches {
@@ -86,21 +97,38 @@ func measure(batches []*batch, cursors []*cursor, keepsTags bool) (largest Map, 
 			}
 		}
 		if retainsTags && keepsTags {
-			kept += b.tags.memory()
+			u.keptTags += b.tags.memory()
 		} else if retainsTags {
 			count(Map{}, b.tags.memory())
 		}
 	}
-	return largest, total, kept
+	return u
 }
 
-// widenAttempt widens the largest removals of an attempt that was too large.
+// widenAttempt widens the largest removals of an attempt that was too large. If only tags that must stay exact are
+// left, it drops them.
 func (q *Queue) widenAttempt(a *attempt) {
 	cursors := []*cursor{a.cursor}
-	largest, total, _ := measure(a.batches, cursors, false)
-	if total > 0 {
-		q.widen(a.batches, cursors, largest)
+	u := measure(a.batches, cursors, q.cfg.KeepsTags())
+	switch {
+	case u.widenable > 0:
+		q.widen(a.batches, cursors, u.largest)
+	case u.keptTags > 0:
+		q.dropTags(a)
 	}
+}
+
+// dropTags drops the tags of an attempt. GetOrLoad then reloads all values, as after a crash.
+func (q *Queue) dropTags(a *attempt) {
+	for _, b := range a.batches {
+		if p := b.parts[a.cursor.slot()]; p.tagScope() == listedTags {
+			b.setScope(p, noTags)
+			b.trim()
+		}
+	}
+	q.dropped.Add(1)
+	q.cfg.Log.Error("dropped invalidations of tags because they exceed the memory budget of another member",
+		"event", "invalidations_dropped")
 }
 
 // widen replaces the keys of m, or the tags if m is the zero value, in the groups' parts of the batches.

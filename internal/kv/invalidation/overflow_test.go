@@ -84,6 +84,19 @@ func TestOperationThatIsTooLargeIsWidened(t *testing.T) {
 	})
 }
 
+func TestTagsOfSessionsAreNeverWidened(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.keepsTags.Store(true)
+		n.addTags(1, 2)
+		n.next(metadata).finish(errs.ErrTooLarge)
+		n.addTags(3)
+		n.expect(metadata, "#3").apply()
+		if n.Dropped() != 1 || !n.hasLogged("invalidations_dropped") {
+			t.Errorf("%d drops are recorded, want 1, with a log message", n.Dropped())
+		}
+	})
+}
+
 func TestTagIsStoredOnceForAllPartitions(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
 		const count = 100_000

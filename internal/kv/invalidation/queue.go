@@ -29,7 +29,7 @@ type Config struct {
 	Node       Node
 	Cluster    Cluster
 	Memory     Memory
-	KeepsTags  func() bool     // reports whether tagged entries may be impossible to reload; may be nil
+	KeepsTags  func() bool     // reports whether tagged entries may be impossible to reload
 	Goroutines *panics.Group   // sends the removals; must stay open until Flush has returned
 	Closing    context.Context // stops the sending
 	Timeout    time.Duration   // the longest timeout of an attempt, and how long Flush waits
@@ -163,7 +163,7 @@ func (q *Queue) enqueue(t *Ticket, maxOperation int, build func(stamp) []*batch)
 	}
 	if q.refusesTags && t.m == (Map{}) {
 		q.dropped.Add(1) // so that GetOrLoad reloads the values, as after a crash
-		return fmt.Errorf("%w: too many tags are pending until the cluster is available", errs.ErrFull)
+		return fmt.Errorf("%w: too many tags are pending; retry when the cluster is available", errs.ErrFull)
 	}
 	q.followPartitions()
 	q.maxOperation = maxOperation
@@ -241,7 +241,7 @@ func (q *Queue) Pending() (n int, age time.Duration) {
 	return n + len(wholeMaps), age
 }
 
-// Dropped returns how often invalidations were dropped without an error to their caller.
+// Dropped returns how often invalidations were dropped or refused, in a way that their caller cannot repair.
 func (q *Queue) Dropped() uint64 { return q.dropped.Load() }
 
 // Flush makes further invalidations fail, and waits until the pending removals are applied, for at most
