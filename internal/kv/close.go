@@ -3,9 +3,13 @@ package kv
 import (
 	"context"
 	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -14,6 +18,56 @@ const maxCallbackWait = 5 * time.Second
 
 // minCloseTimeout keeps a timeout that was chosen for requests from making Close count as a crash.
 const minCloseTimeout = time.Second
+
+// maxWriteWait is how long Close waits for running writes: a second for the commit, and one for its invalidations.
+const maxWriteWait = 2 * invalidation.MaxWait
+
+// noWait is the context of a call that must not wait.
+var noWait = func() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}()
+
+// runningWrites tells Close whether an invalidation may still be missing.
+type runningWrites struct {
+	count   atomic.Int64 // the calls of AroundCommit, and the removals that have yet to be sent or repeated
+	drained wait.Signal
+
+	closing    context.Context // canceled when Close starts
+	startClose context.CancelFunc
+	finishOnce sync.Once
+	finishErr  error
+}
+
+func (w *runningWrites) begin() { w.count.Add(1) }
+
+func (w *runningWrites) end() {
+	left := w.count.Add(-1)
+	if left == 0 {
+		w.drained.Broadcast()
+	}
+}
+
+func (w *runningWrites) isClosing() bool { return w.closing.Err() != nil }
+
+// finish refuses further writes, and waits for the running ones. Only the first call waits; the others return its
+// result.
+//
+// It does not send the removals of a write that is still running: they would only bring the old row back.
+func (w *runningWrites) finish(ctx context.Context) error {
+	w.finishOnce.Do(func() {
+		w.startClose()
+		ctx, cancel := context.WithTimeout(ctx, maxWriteWait)
+		defer cancel()
+		isDrained := w.drained.Await(ctx, func() bool { return w.count.Load() == 0 })
+		if !isDrained {
+			w.finishErr = fmt.Errorf("AroundCommit is still running, so the cluster treats this exit as a crash: %w",
+				errs.WithContext(ctx, errs.ErrTimeout))
+		}
+	})
+	return w.finishErr
+}
 
 // DiscardInvalidations keeps Close from waiting for pending invalidations, and from checking out.
 func (s *Store) DiscardInvalidations() {

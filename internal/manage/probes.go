@@ -69,13 +69,7 @@ func (p *Probes) AwaitStarted(ctx context.Context) error {
 		return errs.Wrap("waiting to serve", "", err)
 	}
 	for {
-		probe, cancel := context.WithTimeout(ctx, ProbeTimeout)
-		err := p.CheckStarted(probe)
-		isFinal := err == nil || errors.Is(err, errs.ErrClosed)
-		if !isFinal {
-			<-probe.Done() // a check can fail early
-		}
-		cancel()
+		isFinal, err := p.probeStarted(ctx)
 		if isFinal {
 			return err
 		}
@@ -83,6 +77,19 @@ func (p *Probes) AwaitStarted(ctx context.Context) error {
 			return fmt.Errorf("waiting to serve: %w: %v", errs.WithContext(ctx, errs.ErrTimeout), err)
 		}
 	}
+}
+
+// probeStarted is one attempt of [Probes.AwaitStarted]. It takes all of ProbeTimeout unless its result is final, so
+// that a check that fails early does not make the caller spin.
+func (p *Probes) probeStarted(ctx context.Context) (isFinal bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, ProbeTimeout)
+	defer cancel()
+	err = p.CheckStarted(ctx)
+	if err == nil || errors.Is(err, errs.ErrClosed) {
+		return true, err
+	}
+	<-ctx.Done()
+	return false, err
 }
 
 // CheckReady is Readable if the probes are strict. Otherwise it also succeeds if [Probes.CheckStarted] does, and after
