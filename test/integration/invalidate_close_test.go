@@ -8,11 +8,13 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 // An instance that has searched in vain may still find its cluster while it closes. Neither the length of the search
 // nor the seeds' refusals tell otherwise.
 func TestCloseWaitsForAClusterThatWasNeverFound(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	// play makes n1 invalidate a key after two minutes without a cluster, and close. hide runs before n1 starts, and
 	// reveal three seconds into its Close.
