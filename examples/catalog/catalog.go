@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"fmt"
 	"log"
 	"time"
 
@@ -20,6 +19,7 @@ type Product struct {
 
 // catalog reads and changes products. All instances share its cache and its database.
 type catalog struct {
+	cache    *imdgo.Cache
 	products *imdgo.Map[string, Product]
 	db       *sql.DB
 }
@@ -30,7 +30,7 @@ func newCatalog(cache *imdgo.Cache, db *sql.DB) (*catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &catalog{products, db}, nil
+	return &catalog{cache, products, db}, nil
 }
 
 // get returns a product from this instance's memory. On a miss, it queries the database, and shares the result.
@@ -71,17 +71,12 @@ func (c *catalog) setPrice(ctx context.Context, id string, cents int64) (Product
 // change runs a statement that returns the new product, and removes the old one from all instances. It does not Set the
 // new one, because two concurrent changes could reach the database in one order and the cache in the other.
 func (c *catalog) change(ctx context.Context, id, statement string, args ...any) (Product, error) {
-	// A disconnect or Ctrl+C must not cancel the statement, which could still commit after the invalidation.
-	ctx = context.WithoutCancel(ctx)
-	dbCtx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
 	var p Product
-	dbErr := c.db.QueryRowContext(dbCtx, statement, args...).Scan(&p.Name, &p.Cents, &p.Revision)
-
-	// Invalidate even after an error: the connection may have failed after the commit.
-	err := c.products.Invalidate(ctx, id)
-	if err != nil {
-		err = fmt.Errorf("instances may serve the old %q until it expires, or you repeat the change: %w", id, err)
-	}
-	return p, errors.Join(dbErr, err)
+	err := c.cache.AroundCommit(ctx, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		err := c.db.QueryRowContext(ctx, statement, args...).Scan(&p.Name, &p.Cents, &p.Revision)
+		return errors.Join(err, c.products.Invalidate(ctx, id)) // a statement that fails may still commit
+	})
+	return p, err
 }

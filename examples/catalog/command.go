@@ -40,7 +40,7 @@ func runCommand(ctx context.Context, db *sql.DB, args []string) error {
 		return fmt.Errorf("there is no product %q", id)
 	}
 	if err != nil {
-		return err
+		return fmt.Errorf("instances may serve the old price until it expires, or you repeat the change: %w", err)
 	}
 	fmt.Printf("%s now costs %d cents.\n", p.Name, p.Cents)
 	return nil
