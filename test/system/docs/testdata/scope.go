@@ -61,6 +61,9 @@ var (
 	renderPage           func(context.Context, string) (Page, error)
 	compileRules         func(iter.Seq2[string, bool])
 	updateUsers          func(context.Context, []string) error
+	updateProduct        func(context.Context, string) error
+	queryRevoked         func(context.Context, string) (bool, error)
+	insertRevocation     func(context.Context, string) error
 	sendReports          func(context.Context) error
 )
 
