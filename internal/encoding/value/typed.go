@@ -96,8 +96,12 @@ func (p *Plan) rawClass(t reflect.Type) class {
 	return classRejected
 }
 
-// Encode returns the encoding of v. A Raw result aliases v. Any other result passes [Check].
-func (t *Typed[V]) Encode(v V) ([]byte, error) {
+// Encode is [Typed.EncodeWithin] with the limit MaxBytes.
+func (t *Typed[V]) Encode(v V) ([]byte, error) { return t.EncodeWithin(v, MaxBytes) }
+
+// EncodeWithin returns the encoding of v. A Raw result aliases v, whatever its size. Any other result passes [Check],
+// and has at most limit bytes: beyond those, encoding stops with a [LimitError].
+func (t *Typed[V]) EncodeWithin(v V, limit int) ([]byte, error) {
 	switch t.raw {
 	case classString:
 		return sharedBytes(pointerTo(&v).string()), nil
@@ -106,7 +110,7 @@ func (t *Typed[V]) Encode(v V) ([]byte, error) {
 	}
 	variable := new(V) // v itself would escape to the heap in the cases above, too
 	*variable = v
-	return t.Plan.encodeValue(reflect.ValueOf(variable).Elem())
+	return t.Plan.encodeValue(reflect.ValueOf(variable).Elem(), limit)
 }
 
 // Decode decodes b, which must never change, because the strings of the result may share its memory; see
