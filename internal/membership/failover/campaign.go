@@ -70,6 +70,9 @@ func (d *Detector) replaceLeader(ctx context.Context, g *Group, lost leaderLoss)
 // awaitTurn waits until this node may campaign. rank is the number of voters that take precedence over it.
 // awaitTurn returns false if a leader was elected, or if this node lost contact with the majority.
 // Campaigning without a majority would only raise its term, which would later depose the elected leader.
+//
+// A candidate's request does not show that a majority is in reach. It may be so late that the others have long since
+// elected that candidate, as when they replace a slow leader.
 func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leaderLoss) bool {
 	start := time.Now()
 	delay := time.Duration(0)
@@ -77,7 +80,7 @@ func (d *Detector) awaitTurn(ctx context.Context, g *Group, rank int, lost leade
 	if rank > 0 || (lost.rejectedCandidate && !mayHurry) {
 		delay = minCampaignDelay + rand.N(minCampaignDelay)
 	}
-	quorumReachable := delay == 0 // the first in line does not probe: the caller did, or a candidate made contact
+	quorumReachable := delay == 0 && !lost.rejectedCandidate // the caller has just probed
 	for {
 		waited := time.Since(start)
 		hadContact := g.SinceContact() < waited // a leader made contact, or this node voted
