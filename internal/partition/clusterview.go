@@ -121,14 +121,19 @@ func (cv *clusterView) eligibleNodes() []placement.Member {
 	return cv.liveNodes
 }
 
-// isGone reports whether a process exited and lost its replicas, or its node was removed from the cluster. A process
-// that is only silent counts as exited, unless the caller is patient.
-func (cv *clusterView) isGone(process processID, isPatient bool) bool {
+// isGone reports whether a process exited and lost its replicas, or its node was removed from the cluster.
+func (cv *clusterView) isGone(process processID) bool {
 	row := cv.healthTable.Row(process.Node())
 	number := cmp.Or(row.Report, new(health.Report)).Partitions.Process
-	diedWithoutFiles := row.Health == health.Dead && !process.IsDurable() && (row.Exited || !isPatient)
+	exitedWithoutFiles := row.Health == health.Dead && row.Exited && !process.IsDurable()
 	isReplaced := number != 0 && placement.NewProcessID(process.Node(), number) != process
-	return !row.IsMember() || diedWithoutFiles || isReplaced
+	return !row.IsMember() || exitedWithoutFiles || isReplaced
+}
+
+// mayBeGone reports whether a process without files counts as dead. Unless it is gone, it has only been silent, and may
+// be cut off with all its replicas.
+func (cv *clusterView) mayBeGone(process processID) bool {
+	return cv.healthTable.Row(process.Node()).Health == health.Dead && !process.IsDurable()
 }
 
 func (cv *clusterView) isLive(node processID) bool {

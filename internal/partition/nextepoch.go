@@ -18,7 +18,8 @@ const (
 	// write.
 	survivorTimeout = 30 * time.Second
 	survivorGrace   = time.Second
-	// cutOffTimeout is the longest wait for silent replicas without files. Their members may never be removed.
+	// cutOffTimeout is how long a partition waits for silent replicas without files, if it may hold the only copy of
+	// an entry. The wait needs its own limit, because their members may never be removed.
 	cutOffTimeout = time.Minute
 )
 
@@ -33,16 +34,21 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 	// A metadata leader without a quorum must not declare a partition lost. The table update would stay in
 	// its log, a later recovery would commit it, and the partition's remaining replicas would be discarded.
 	hasQuorum := sync.OnceValue(func() bool { return c.member.Metadata().HasQuorum(ctx) })
-	hasNoEvictionMap := c.hasNoEvictionMap()
+	mayHoldOnlyCopy := sync.OnceValue(c.hasNoEvictionMap)
 	for _, i := range cv.needNewEpoch {
 		r := &next.Rows[i]
 		if _, ok := c.leaderlessSince[i]; !ok {
 			c.leaderlessSince[i] = time.Now()
 		}
-		timedOut := time.Since(c.leaderlessSince[i]) > leaderlessTimeout
-		isPatient := hasNoEvictionMap && time.Since(c.leaderlessSince[i]) < cutOffTimeout
+		waited := time.Since(c.leaderlessSince[i])
+		timedOut := waited > leaderlessTimeout
 		isAwaited := func(v processID) bool { return cv.isLive(v) && !reports.has(i, v) }
-		mayReturn := func(v processID) bool { return !cv.isGone(v, isPatient) && !reports.has(i, v) }
+		mayReturn := func(v processID) bool {
+			if cv.isGone(v) || reports.has(i, v) {
+				return false
+			}
+			return !cv.mayBeGone(v) || (waited < cutOffTimeout && mayHoldOnlyCopy())
+		}
 		if !timedOut && slices.ContainsFunc(r.Voters, isAwaited) {
 			continue // wait for the live voter: without it, one more failure could lose the partition
 		}
@@ -74,8 +80,8 @@ func (c *coordinator) advanceEpochs(ctx context.Context, next *placementTable, c
 	return changed
 }
 
-// hasNoEvictionMap reports whether the partitions may hold entries that cannot be reloaded. A partition whose replicas
-// are cut off then waits until their members are removed, or for cutOffTimeout.
+// hasNoEvictionMap reports whether any process has opened a partitioned map with NoEviction, which Authoritative
+// implies. The entries of other maps can be reloaded, so an empty partition serves them better than one that waits.
 func (c *coordinator) hasNoEvictionMap() bool {
 	for id, r := range c.cfg.Metadata.State.Registry.Registrations() {
 		policy := r.Declared[command.FieldPolicy]

@@ -12,59 +12,91 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// holdersOfAPartition returns the two nodes that hold some partition.
-func holdersOfAPartition(c *imdgotest.Cluster) (names []string) {
-	for _, id := range c.Leader().Cache.Cluster().Partitions()[0].Replicas {
-		name, _, _ := strings.Cut(id, ":")
-		names = append(names, name)
-	}
-	return names
+// A cutOffCluster has five nodes and a partitioned map with entries in all partitions.
+type cutOffCluster struct {
+	*imdgotest.Cluster
+	holders []string                           // the two nodes that hold the first partition
+	m       *imdgo.PartitionedMap[string, int] // on another node
+	values  map[string]int
 }
 
-func TestAuthoritativePartitionAwaitsItsReplicas(t *testing.T) {
+// runCutOff runs test on a cutOffCluster whose map has the given option.
+func runCutOff(t *testing.T, option imdgo.MapOption, test func(*testing.T, cutOffCluster), opts ...imdgo.Option) {
 	t.Parallel()
-	for name, test := range map[string]struct {
-		fault    func(t *testing.T, c *imdgotest.Cluster, holders []string)
-		wait     time.Duration // until all partitions must work
-		mayEmpty bool
-	}{
-		"cut off": {func(t *testing.T, c *imdgotest.Cluster, holders []string) {
-			c.Partition(holders)
-			time.Sleep(30 * time.Second)
-			for _, n := range c.Nodes() {
-				w := httptest.NewRecorder()
-				admin.Handler(n.Cache).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/readyz/writes", nil))
-				if isCutOff := slices.Contains(holders, n.Name); (w.Code == http.StatusOK) == isCutOff {
-					t.Errorf("%s is cut off: %t, but its probe returns %d", n.Name, isCutOff, w.Code)
-				}
+	synctest.Test(t, func(t *testing.T) {
+		c := cutOffCluster{Cluster: imdgotest.NewCluster(t, 5, imdgotest.WithCacheOptions(opts...))}
+		c.values = valuesFor(manyKeys("k", 200), 1)
+		ok(t, openPartitioned[int](t, c.Leader().Cache, "m", option).SetMany(ctx, c.values))
+		c.WaitReady()
+		for _, id := range c.Leader().Cache.Cluster().Partitions()[0].Replicas {
+			name, _, _ := strings.Cut(id, ":")
+			c.holders = append(c.holders, name)
+		}
+		if len(c.holders) != 2 {
+			t.Fatalf("the partition is on %v, want two nodes", c.holders)
+		}
+		others := slices.DeleteFunc(slices.Clone(c.Nodes()), c.isHolder)
+		c.m = openPartitioned[int](t, others[0].Cache, "m", option)
+		test(t, c)
+	})
+}
+
+func (c cutOffCluster) isHolder(n *imdgotest.Node) bool { return slices.Contains(c.holders, n.Name) }
+
+// writeAll writes to all partitions.
+func (c cutOffCluster) writeAll(t *testing.T) error {
+	return c.m.SetMany(within(t, time.Second), c.values)
+}
+
+func TestCutOffPartitionKeepsTheOnlyCopy(t *testing.T) {
+	testtier.Long(t)
+	runCutOff(t, imdgo.Authoritative(), func(t *testing.T, c cutOffCluster) {
+		c.Partition(c.holders)
+		time.Sleep(10 * time.Second)
+		// If the waiting partition failed this probe, a load balancer would drop all nodes at once.
+		for _, n := range c.Nodes() {
+			w := httptest.NewRecorder()
+			admin.Handler(n.Cache).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/readyz/writes", nil))
+			if (w.Code == http.StatusOK) == c.isHolder(n) {
+				t.Errorf("%v are cut off, and the probe of %s returns %d", c.holders, n.Name, w.Code)
 			}
-			c.Heal()
-		}, 20 * time.Second, false},
-		"crashed": {func(_ *testing.T, c *imdgotest.Cluster, holders []string) {
-			c.Kill(holders[0])
-			c.Kill(holders[1])
-		}, 3 * time.Second, true},
-		"gone for good": {func(_ *testing.T, c *imdgotest.Cluster, holders []string) {
-			c.Partition(holders)
-		}, 70 * time.Second, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := imdgotest.NewCluster(t, 5, imdgotest.WithCacheOptions(imdgo.WithDeadMemberTimeout(0)))
-				values := valuesFor(manyKeys("k", 200), 1)
-				ok(t, openPartitioned[int](t, c.Leader().Cache, "m", imdgo.Authoritative()).SetMany(ctx, values))
-				c.WaitReady()
-				time.Sleep(maxStatsAge)
-				test.fault(t, c, holdersOfAPartition(c))
-				time.Sleep(test.wait)
-				m := openPartitioned[int](t, c.Leader().Cache, "m", imdgo.Authoritative())
-				if !test.mayEmpty {
-					wantResults(t, result(m.Len(ctx)), "200 <nil>")
-				}
-				ok(t, m.SetMany(ctxWithin(time.Second), values))
-			})
-		})
-	}
+		}
+		c.Heal()
+		c.WaitReady()
+		wantResults(t, result(c.m.Len(ctx)), "200 <nil>")
+		ok(t, c.writeAll(t))
+	})
+}
+
+func TestCutOffPartitionWaitsOnlyAMinute(t *testing.T) {
+	testtier.Long(t)
+	runCutOff(t, imdgo.NoEviction, func(t *testing.T, c cutOffCluster) {
+		c.Partition(c.holders)
+		time.Sleep(58 * time.Second)
+		wantErr(t, c.writeAll(t), imdgo.ErrTimeout)
+		time.Sleep(5 * time.Second)
+		ok(t, c.writeAll(t))
+	}, imdgo.WithDeadMemberTimeout(0))
+}
+
+func TestCutOffPartitionDoesNotAwaitEvictableEntries(t *testing.T) {
+	testtier.Long(t)
+	runCutOff(t, imdgo.S3FIFO, func(t *testing.T, c cutOffCluster) {
+		c.Partition(c.holders)
+		time.Sleep(5 * time.Second)
+		ok(t, c.writeAll(t))
+	})
+}
+
+func TestPartitionDoesNotAwaitCrashedReplicas(t *testing.T) {
+	runCutOff(t, imdgo.Authoritative(), func(t *testing.T, c cutOffCluster) {
+		for _, name := range c.holders {
+			c.Kill(name)
+		}
+		time.Sleep(2 * time.Second)
+		ok(t, c.writeAll(t))
+	})
 }

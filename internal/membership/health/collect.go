@@ -151,6 +151,7 @@ func (l *leadership) buildTable() *Table {
 		m.Lag = 0
 		m.LagEntries = last - min(m.Index, last)
 		m.Fresh = m.responded && m.round == l.round.Load()
+		m.Exited = m.hasExited()
 		t.Rows = append(t.Rows, m.Row)
 	}
 	return t

@@ -103,8 +103,7 @@ func (m *member) hasExited() bool { return !m.connected && provesExit(m.pingErr)
 
 // health computes the member's current health.
 func (m *member) health() Health {
-	m.Exited = m.hasExited()
-	if m.Exited { // a restarted process starts with a clean record
+	if m.hasExited() { // a restarted process starts with a clean record
 		m.lastMarkedSlow = time.Time{}
 	}
 	if time.Since(m.lastMarkedSlow) >= m.slowBackoff {

@@ -15,8 +15,9 @@ func TestRecordsLoseNoField(t *testing.T) {
 		want := golden.Sample[Table]()
 		row := &want.Rows[0]
 		row.Role = role
-		row.LastSeen, row.StopBlocker, row.Report, row.Fresh = time.Time{}, "", nil, false // not sent
-		row.Exited = false
+		// These fields are not sent.
+		row.LastSeen, row.StopBlocker = time.Time{}, ""
+		row.Report, row.Fresh, row.Exited = nil, false, false
 		if got := want.record().table(); !reflect.DeepEqual(got, &want) {
 			t.Errorf("a table arrives as\n%+v, want\n%+v", got, want)
 		}
