@@ -114,8 +114,8 @@ type Cursor struct {
 	Resets uint64 `msgpack:"resets"` // that node's count of state resets; a reset invalidates After
 	After  uint64 `msgpack:"after"`  // node-local sequence number of the last entry scanned
 
-	// Until is the number of the last entry when the scan started. Without it, a scan that is slower than the writers
-	// would never end.
+	// Until is the sequence number of the newest entry when the scan started. The scan ends there, or it would never
+	// end if it is slower than the writers. Zero means unknown, as in a cursor that an earlier release has passed on.
 	Until uint64 `msgpack:"until,omitempty"`
 }
 
@@ -149,8 +149,9 @@ func EntryKeyKind(t command.MapType) value.KeyKind {
 	return value.KeyKind(t.KeyKind())
 }
 
-// Page returns a page of entries from the local state. If the state was reset since the cursor was
-// issued, the scan restarts at the first entry. ok is false if the state was reset during the call.
+// Page returns a page of entries from the local state. It omits the entries that were added after the scan started. If
+// the state was reset since the cursor was issued, the scan restarts at the first entry. ok is false if the state was
+// reset during the call.
 func (g *Group) Page(t *fsm.Table, kind command.MapType, req PageRequest) (p Page, ok bool) {
 	p.Next = Cursor{Node: req.From.Node, Resets: g.State.Resets(), Until: req.From.Until}
 	if req.From.Resets != p.Next.Resets {
@@ -161,10 +162,10 @@ func (g *Group) Page(t *fsm.Table, kind command.MapType, req PageRequest) (p Pag
 	}
 	keys := EntryKeyKind(kind)
 	size := 0
-	isNew := false
+	isPastEnd := false
 	p.Next.After, p.More = t.Page(kind, req.From.After, func(e *store.Entry, v *store.Value) bool {
-		isNew = e.Number() > p.Next.Until
-		if isNew || size > maxPageBytes || len(p.Entries) >= req.Limit {
+		isPastEnd = e.Number() > p.Next.Until
+		if isPastEnd || size > maxPageBytes || len(p.Entries) >= req.Limit {
 			return false
 		}
 		size++ // count skipped entries too, so the scan ends even if no key matches
@@ -175,7 +176,7 @@ func (g *Group) Page(t *fsm.Table, kind command.MapType, req PageRequest) (p Pag
 		}
 		return true
 	})
-	p.More = p.More && !isNew
+	p.More = p.More && !isPastEnd
 	if t.Is(kind) {
 		p.Len = t.Len()
 	}
