@@ -70,6 +70,7 @@ func (c *Caller) watch(m *imdgo.Map[string, Value], req *Call, res *Result) (err
 	w.stall = stall
 	w.mu.Unlock()
 	time.Sleep(req.Delay)
+	res.Unreadable = c.cache.Readable() != nil
 	res.Resets, err = c.resets()
 	if err != nil {
 		return err

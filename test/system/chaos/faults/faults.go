@@ -32,6 +32,7 @@ const (
 	LimitedLinks                        // Bandwidth
 	Commits                             // a workload is a [workload.Committer]
 	LongOutages                         // the workloads are cheap enough to run for minutes
+	Watchers                            // the only workload checks Watch
 )
 
 // DeadTimeout is the clusters' dead member timeout. It is short, so that many runs exercise it.

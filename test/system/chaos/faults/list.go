@@ -243,6 +243,7 @@ var all = []fault{
 	{"long outage after a commit", LongOutages, longOutage(func(in *Injector, node string) (func(), bool) {
 		return in.takeDown(node, in.killAfterCommit)
 	})},
+	{"outage that watchers must notice", Watchers | Network, (*Injector).isolateWatchers},
 	{"burst of misses", LimitedLinks, (*Injector).burstOfMisses},
 	{"failpoint", 0, (*Injector).fireFailpoint},
 }

@@ -9,6 +9,12 @@ import (
 // This file holds faults that isolate nodes for several seconds. A node without a leader eventually acts as
 // a local cache, but other faults rarely last long enough for that.
 
+// The least durations of the outages.
+const (
+	shortOutage   = 2 * time.Second
+	watchedOutage = 20 * time.Second
+)
+
 // Outages returns the periods in which nodes could reach no other node.
 func (in *Injector) Outages() []workload.Outage { return in.outages }
 
@@ -21,7 +27,7 @@ func (in *Injector) isolateSlowNode() (func(), bool) {
 	}
 	defer in.delay(node, in.randomDuration(0, 4*MaxDelay))()
 	time.Sleep(in.randomDuration(time.Second, 2*time.Second))
-	return in.isolate(node)
+	return in.isolate(shortOutage, node)
 }
 
 // isolateAll cuts all links, so that no node has a quorum.
@@ -29,21 +35,33 @@ func (in *Injector) isolateAll() (func(), bool) {
 	if _, ok := in.anyReady(); !ok || !in.mayStartOutage() {
 		return nil, false
 	}
-	return in.isolate(in.cluster.Names()...)
+	return in.isolate(shortOutage, in.cluster.Names()...)
+}
+
+// isolateWatchers cuts the links of one node, or of all, until their watchers are due several empty batches.
+func (in *Injector) isolateWatchers() (func(), bool) {
+	node, ok := in.anyReady()
+	if !ok || !in.mayStartOutage() || !in.tryMarkRecovering(node) { // the cluster may remove the node
+		return nil, false
+	}
+	if in.rand.IntN(2) == 0 {
+		return in.isolate(watchedOutage, node)
+	}
+	return in.isolate(watchedOutage, in.cluster.Names()...)
 }
 
 // mayStartOutage reports whether another outage is allowed. Unless the user selected the faults, a run has at
 // most one, which leaves time for other faults.
 func (in *Injector) mayStartOutage() bool { return len(in.outages) == 0 || in.userSelected }
 
-// isolate cuts all links of some nodes for several seconds.
-func (in *Injector) isolate(nodes ...string) (func(), bool) {
+// isolate cuts all links of some nodes for the given time, and up to 3 s longer.
+func (in *Injector) isolate(least time.Duration, nodes ...string) (func(), bool) {
 	defer in.cluster.Heal()
 	for _, node := range nodes {
 		in.cut([]string{node})
 	}
 	start := time.Now()
-	time.Sleep(in.randomDuration(2*time.Second, 5*time.Second))
+	time.Sleep(in.randomDuration(least, least+3*time.Second))
 	in.outages = append(in.outages, workload.Outage{Nodes: nodes, From: start, To: time.Now()})
 	return func() {}, true
 }

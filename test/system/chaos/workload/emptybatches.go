@@ -29,7 +29,7 @@ func (f *watchFacts) checkEmptyBatches(run *Run, segments []*segment, calls []*E
 		seen := f.lastSeen(base)
 		missed := only(calls, func(e *Event) bool { return e.From <= at && f.mayFollow(e, seen) })
 		wasCleared := slices.ContainsFunc(missed, func(e *Event) bool { return e.Call.Kind == call.Clear })
-		if !wasCleared && !f.mayOverflow(s, missed) && !wasReset(base, at, calls) {
+		if !wasCleared && !f.mayOverflow(s, missed) && !wasReset(base, at, calls) && !mayBeOutageGap(run, s, calls) {
 			text := fmt.Sprintf("a watcher received an empty batch without a cause at %.3f s", at.Seconds())
 			return violation(text, append(missed, seen, s.start)...)
 		}

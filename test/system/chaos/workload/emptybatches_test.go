@@ -51,6 +51,6 @@ func TestEmptyBatchesNeedACause(t *testing.T) {
 		if c.isExcused {
 			want = ""
 		}
-		expect(t, name, &watches{}, &Run{Start: epoch}, h, want)
+		expect(t, name, &watches{}, runAfter(NoEffect), h, want)
 	}
 }

@@ -168,7 +168,8 @@ func (w *watches) Check(run *Run, calls []*Event) *Violation {
 			return v
 		}
 	}
-	return cmp.Or(checkMirrors(calls), facts.checkEmptyBatches(run, segments, calls))
+	return cmp.Or(checkMirrors(calls), facts.checkEmptyBatches(run, segments, calls),
+		checkOutageGaps(run, segments, calls))
 }
 
 func segmentsOf(calls []*Event) (all []*segment, _ *Violation) {
