@@ -22,7 +22,7 @@ type updater[V any] interface {
 	Increment(ctx context.Context, key string, delta V, opts ...imdgo.WriteOption) (V, error)
 }
 
-var errAborted = errors.New("update aborted")
+var errAborted = errors.New("aborted by the harness")
 
 func (c *Caller) update(ctx context.Context, req *Call, res *Result) error {
 	if strings.HasSuffix(req.Map, Tallies) {

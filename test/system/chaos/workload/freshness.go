@@ -20,7 +20,7 @@ import (
 // judged from the [FaultLog], and from probes: linearizable reads that also report the node's cluster.
 //
 // A third of the changes are made in client mode, which only the first check covers; see clientmode.go. Some runs
-// use invalidation maps; see invalidationmaps.go.
+// use invalidation maps; see invalidationmaps.go. Some make changes inside AroundCommit; see scopes.go.
 //
 // The workload tolerates the loss of all entries, and a split brain.
 type freshness struct {
@@ -189,11 +189,16 @@ func (w *freshness) takeUnchanged(c *Client) (entry mapKey, ok bool) {
 	return entry, true
 }
 
-// commit changes the row of an entry on behalf of a node's process, or of a client on its host. It returns nil if the
-// node is not running.
-func (w *freshness) commit(c *Client, node string, entry mapKey, clientMode bool) *Event {
-	e := c.Do(node, call.Call{Kind: call.Commit, Map: entry.mapName, Keys: []string{entry.key},
-		Value: call.DatabaseVersion(), Timeout: patientTimeout, ClientMode: clientMode})
+// callOn returns a call of the given kind on an entry.
+func callOn(entry mapKey, kind call.Kind) call.Call {
+	return call.Call{Kind: kind, Map: entry.mapName, Keys: []string{entry.key}, Timeout: patientTimeout}
+}
+
+// commit makes a call of the kind [call.Commit], which changes a row on behalf of a node's process, or of a client on
+// its host. It returns nil if the node is not running.
+func (w *freshness) commit(c *Client, node string, req call.Call) *Event {
+	req.Value = call.DatabaseVersion()
+	e := c.Do(node, req)
 	if e == nil || e.Result.Outcome != call.Done {
 		return nil
 	}
@@ -208,7 +213,7 @@ func (w *freshness) commit(c *Client, node string, entry mapKey, clientMode bool
 func (w *freshness) CommitBeforeKill(c *Client, node string) {
 	entry, ok := w.takeUnchanged(c)
 	if ok {
-		w.commit(c, node, entry, false)
+		w.commit(c, node, callOn(entry, call.Commit))
 	}
 }
 
@@ -220,25 +225,14 @@ func (w *freshness) change(c *Client, loads *sync.WaitGroup) {
 	}
 	probe := probeOf(entry)
 	slowest := probeAll(c, probe)
-	for range c.IntN(4) {
-		node := c.AnyNode()
-		req := w.loadOf(c, entry)
-		loads.Go(func() { c.Do(node, req) })
+	write := w.commitAndInvalidate
+	if c.usesScopes() && c.IntN(2) == 0 {
+		write = w.commitInScope
 	}
-	time.Sleep(time.Microsecond + c.upTo(maxQueryTime/3))
-	clientMode := c.IntN(3) == 0
-	commit := w.commit(c, c.AnyNode(), entry, clientMode)
-	if commit == nil {
+	isInvalidated := write(c, entry, loads)
+	if !isInvalidated {
 		return
 	}
-	if source, ok := call.SourceOf(entry.mapName); ok {
-		e := c.Do(commit.Node, invalidationOf(c, commit, source))
-		hasFailed := e == nil || e.Result.Outcome != call.Done
-		if clientMode && hasFailed { // nothing retries it, so the page could be rebuilt from the old row
-			return
-		}
-	}
-	c.Do(commit.Node, invalidationOf(c, commit, entry.mapName))
 	lookup := w.loadOf(c, entry)
 	if call.IsPartitioned(entry.mapName) {
 		time.Sleep(partitionLag + slowest)
@@ -253,9 +247,39 @@ func (w *freshness) change(c *Client, loads *sync.WaitGroup) {
 	c.onAll(func(node string) { c.Do(node, lookup) })
 }
 
+// startLoads makes some nodes load an entry. Their queries may still be running when it returns.
+func (w *freshness) startLoads(c *Client, entry mapKey, loads *sync.WaitGroup) {
+	for range c.IntN(4) {
+		node := c.AnyNode()
+		req := w.loadOf(c, entry)
+		loads.Go(func() { c.Do(node, req) })
+	}
+	time.Sleep(time.Microsecond + c.upTo(maxQueryTime/3))
+}
+
+// commitAndInvalidate changes the row of an entry, and reports whether it got as far as invalidating the entry.
+func (w *freshness) commitAndInvalidate(c *Client, entry mapKey, loads *sync.WaitGroup) bool {
+	w.startLoads(c, entry, loads)
+	req := callOn(entry, call.Commit)
+	req.ClientMode = c.IntN(3) == 0
+	commit := w.commit(c, c.AnyNode(), req)
+	if commit == nil {
+		return false
+	}
+	if source, ok := call.SourceOf(entry.mapName); ok {
+		e := c.Do(commit.Node, invalidationOf(c, commit.Call, source))
+		hasFailed := e == nil || e.Result.Outcome != call.Done
+		if req.ClientMode && hasFailed { // nothing retries it, so the page could be rebuilt from the old row
+			return false
+		}
+	}
+	c.Do(commit.Node, invalidationOf(c, commit.Call, entry.mapName))
+	return true
+}
+
 // invalidationOf returns a call that invalidates the key of a commit in the named map.
-func invalidationOf(c *Client, commit *Event, name string) call.Call {
-	req := call.Call{Kind: call.Invalidate, Keys: commit.Call.Keys}
+func invalidationOf(c *Client, commit call.Call, name string) call.Call {
+	req := call.Call{Kind: call.Invalidate, Keys: commit.Keys}
 	switch {
 	case strings.Contains(name, cleared):
 		req.Kind = call.InvalidateAll
@@ -263,10 +287,11 @@ func invalidationOf(c *Client, commit *Event, name string) call.Call {
 		req = byTags(c, name, req.Keys)
 	}
 	req.Map = name
-	req.Value = commit.Call.Value
+	req.Value = commit.Value
+	req.Scope = commit.Scope
 	req.Canceled = c.IntN(8) == 0
 	req.Timeout = patientTimeout
-	if commit.Call.ClientMode {
+	if commit.ClientMode {
 		return inClientMode(c, req)
 	}
 	return req
@@ -357,6 +382,10 @@ func (w *freshness) Finish(c *Client) {
 
 // Check implements [Workload].
 func (w *freshness) Check(run *Run, calls []*Event) *Violation {
+	if v := checkUncommittedRows(calls); v != nil {
+		return v
+	}
+	calls = withoutScopes(calls)
 	p := probesOf(calls)
 	return cmp.Or(checkHealthyReads(run, calls, p), checkMinute(run, calls, p))
 }

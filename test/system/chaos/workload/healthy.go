@@ -21,6 +21,7 @@ const (
 // The outcomes of checkHealthyReads; see [Run.Judged].
 const (
 	JudgedHealthy      = "judged after a healthy invalidation"
+	JudgedScoped       = "judged after a healthy AroundCommit"
 	JudgedAwaited      = "judged after a healthy write with WaitForAll"
 	excusedCanceled    = "excused by a canceled context"
 	excusedUnhealthy   = "excused by an unhealthy caller or reader"
@@ -65,8 +66,8 @@ func checkHealthyRead(run *Run, p *probes, write, read *Event) *Violation {
 	value, found := valueOf(read)
 	isStale := found && value < write.Call.Value
 	isMissing := !found && write.Call.Kind == call.Set && read.Result.Outcome == call.Absent
-	isJudged := slices.Contains([]string{JudgedHealthy, JudgedAwaited, JudgedClient, JudgedClientApplied}, verdict)
-	if !isJudged || (!isStale && !isMissing) {
+	judged := []string{JudgedHealthy, JudgedScoped, JudgedAwaited, JudgedClient, JudgedClientApplied}
+	if !slices.Contains(judged, verdict) || (!isStale && !isMissing) {
 		return nil
 	}
 	before, after := p.around(read.process(), write, entryOf(read))
@@ -95,6 +96,9 @@ func judgeHealth(run *Run, p *probes, write, read *Event) string {
 	}
 	if write.Call.Kind == call.Set {
 		return JudgedAwaited
+	}
+	if write.Call.Scope != nil {
+		return JudgedScoped
 	}
 	return JudgedHealthy
 }

@@ -93,6 +93,9 @@ func checkMinute(run *Run, calls []*Event, p *probes) *Violation {
 // that leaves no gap, so services must drain their requests first. last is the last invalidation after the commit, or
 // nil; for a page, it may be that of its row.
 func wasUndrained(run *Run, commit, last *Event) bool {
+	if commit.Call.Scope != nil { // Close waits for it
+		return false
+	}
 	request := period{commit.From, commit.To}
 	if last != nil {
 		if last.Result.Outcome == call.Done && last.Call.Map == commit.Call.Map {

@@ -126,6 +126,9 @@ func (e *Event) String() string {
 	if e.Call.ClientMode {
 		b.WriteString(" in client mode")
 	}
+	if e.Call.Scope != nil {
+		b.WriteString(" in a scope")
+	}
 	if e.Call.Canceled {
 		b.WriteString(" canceled")
 	}
@@ -146,6 +149,8 @@ func (e *Event) String() string {
 	case e.Result.Error != "":
 		fmt.Fprintf(&b, ": %s", e.Result.Error)
 	case e.Call.ClientMode:
+	case e.Call.Kind == call.AroundCommit:
+		fmt.Fprintf(&b, ", aborts: %v", e.Call.Abort)
 	case e.Call.Kind == call.Probe || e.Call.Kind == call.Commit:
 		fmt.Fprintf(&b, " in cluster %s, %+v", e.cluster(), e.Result.Member)
 	case e.Call.Kind == call.Gaps:
@@ -382,7 +387,7 @@ func (c *Client) Do(node string, req call.Call) *Event {
 	e := &Event{Call: req, Client: c.id, Node: node, From: time.Since(run.Start), StartSeq: run.seq.Add(1)}
 	var running bool
 	e.Result, running = run.Cluster.Do(node, &e.Call)
-	if !running {
+	if !running || e.Result.Skipped {
 		return nil
 	}
 	e.EndSeq = run.seq.Add(1)
