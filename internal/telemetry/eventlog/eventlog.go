@@ -64,7 +64,7 @@ func New(origin uint64) *Log { return &Log{origin: origin, known: make(Known)} }
 
 // Add adds an event of this process, and sets its Origin and Seq. It drops the event if MaxPerMinute events
 // with the same name were already added in the current minute, so that one kind of event cannot displace
-// all others.
+// all others. So that readers know of the gap, the last event before the limit gets the detail omitted_until.
 func (l *Log) Add(e Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -75,6 +75,10 @@ func (l *Log) Add(e Event) {
 	l.counts[e.Name]++
 	if l.counts[e.Name] > MaxPerMinute {
 		return
+	}
+	if l.counts[e.Name] == MaxPerMinute {
+		until := l.windowStart.Add(time.Minute).UTC().Format(time.RFC3339)
+		e.Details = append([]string{"omitted_until", until}, e.Details...) // first, because details are truncated
 	}
 	l.lastSeq++
 	e.Origin = l.origin

@@ -87,6 +87,21 @@ func TestRateLimitProtectsOtherEvents(t *testing.T) {
 	}
 }
 
+func TestLastEventBeforeTheRateLimitAnnouncesIt(t *testing.T) {
+	member := New(1)
+	leader := New(2)
+	for range MaxPerMinute + 15 {
+		member.Add(Event{At: time.Unix(5, 0), Name: "entry_deleted", Details: make([]string, 2*maxDetails)})
+	}
+	exchange(member, leader)
+	events, _, _ := leader.Since(0)
+	want := []string{"omitted_until", "1970-01-01T00:01:05Z"}
+	first := slices.IndexFunc(events, func(e Event) bool { return slices.Equal(e.Details[:2], want) })
+	if first != MaxPerMinute-1 {
+		t.Errorf("the first event with the detail %q has index %d, want %d", want, first, MaxPerMinute-1)
+	}
+}
+
 func TestWaitingForEvents(t *testing.T) {
 	l := New(1)
 	_, _, changed := l.Since(0)
