@@ -1,9 +1,9 @@
 // Components shared by several pages.
 
-import { data, leader, scopesOf, self, seriesOf, time, valueAt } from './data.js'
+import { data, leader, quorum, scopesOf, self, seriesOf, time, valueAt, voters } from './data.js'
 import { h, icon } from './dom.js'
 import { bytes, clock, int, percent, rate, duration, when } from './format.js'
-import { describe, detailsOf } from './phrases.js'
+import { describe, detailsOf, omission } from './phrases.js'
 import { link, mapKey, mapTitle, selectedTime, rangeName, RANGES, state } from './state.js'
 
 export const GUIDE = 'https://github.com/inelpandzic/imdgo/blob/main/docs/monitoring.md'
@@ -26,10 +26,21 @@ export const choice = (label, items, current, urlOf) =>
     items.map(([value, text]) => h('a', { href: urlOf(value), 'aria-current': value === current && 'true' }, text)),
   )
 
+/** afterCrash returns how many voters would remain, and how many partitions would be lost, if members crashed now. */
+export function afterCrash(members) {
+  const isGone = id => data.members.some(m => m.node_id === id && (m.error || members.includes(m)))
+  return {
+    liveVoters: voters().filter(m => !isGone(m.node_id)).length,
+    lostPartitions: data.partitions.filter(p => p.replicas.every(isGone)).length,
+  }
+}
+
 /** safeToStop returns the severity and text of a member's "Safe to stop" cell. */
 function safeToStop(m) {
   if (m.error) return [leader() ? 'warn' : 'bad', 'Check the process']
-  if (m.safe_to_stop) return ['', m.role === 'leader' && data.members.length > 1 ? 'Yes, if graceful' : 'Yes']
+  const { liveVoters, lostPartitions } = afterCrash([m])
+  const mayCrash = m.role !== 'leader' && liveVoters >= quorum() && !lostPartitions
+  if (m.safe_to_stop) return ['', mayCrash ? 'Yes' : 'Yes, if graceful']
   return [data.status.health === 'ok' ? '' : leader() ? 'warn' : 'bad', 'No: ' + m.stop_blocker]
 }
 
@@ -103,14 +114,9 @@ export function memberTable(actions) {
   )
 }
 
-/** hitRatio returns a map's hit ratio over the last minute. Only the largest maps have a history; for the others, it covers their lifetime. */
-function hitRatio(m) {
-  let [hits, misses] = ['map_hits', 'map_misses'].map(metric => lastMinute(seriesOf(metric, m.name)))
-  if (hits + misses === 0) ({ hits, misses } = m)
-  return hits + misses ? (100 * hits) / (hits + misses) : undefined
-}
+/** hitRatio returns the percentage of hits among all reads since the members started, as "imdgo maps" does. */
+export const hitRatio = ({ hits, misses }) => (hits + misses ? (100 * hits) / (hits + misses) : undefined)
 
-const lastMinute = s => s.mean.reduce((sum, v, i) => (s.timestamps[i] > (selectedTime() || time()) / 1000 - 60 && s.timestamps[i] <= (selectedTime() || time()) / 1000 ? sum + v : sum), 0)
 const recent = (name, metric, at = selectedTime()) => valueAt(seriesOf(metric, name), at)
 
 /** readsOf and evictionsOf return a map's current rates, or undefined if it is not among the largest maps. */
@@ -126,7 +132,7 @@ const COLUMNS = {
   limit: { title: 'Limit', text: true },
   policy: { title: 'When full', text: true },
   reads: { title: 'Reads', by: m => -(readsOf(m) ?? -1) },
-  hits: { title: 'Hit ratio', by: m => hitRatio(m) ?? 101 },
+  hits: { title: 'Hit ratio', hint: 'Of all reads since the members started', by: m => hitRatio(m) ?? 101 },
   evictions: { title: 'Evicted', by: m => -(evictionsOf(m) ?? -1) },
 }
 
@@ -155,7 +161,7 @@ export function mapTable(selected) {
         Object.entries(COLUMNS).map(([name, c]) =>
           h(
             'th',
-            { key: name, class: ['name', 'limit', 'policy'].includes(name) ? name : 'num ' + name, 'aria-sort': name === by && 'descending' },
+            { key: name, title: c.hint, class: ['name', 'limit', 'policy'].includes(name) ? name : 'num ' + name, 'aria-sort': name === by && 'descending' },
             c.text ? c.title : h('a', { href: link(state.page, { ...state.q, sort: name }) }, c.title),
           ),
         ),
@@ -194,17 +200,23 @@ export function mapTable(selected) {
 export const levelOf = e => (e.level === 'error' ? 'bad' : e.level === 'warn' && !e.details?.actor ? 'warn' : 'info')
 
 /** eventRow renders an event, or a group of identical ones. Without details, it takes one line. */
-export function eventRow([e, ...more], details) {
+export function eventRow(group, details) {
+  const [e, ...more] = group
   const level = levelOf(e)
   const [subject, text] = describe(e)
-  return h(
-    'li',
-    { key: e.time + e.name + e.node_id + e.text, class: Math.abs(e.at - Number(state.q.at)) < 3000 && 'near' },
-    h('time', { title: clock(e.at) }, when(e.at, time())),
-    h('span', { class: level }, icon(ICONS[level], { info: 'note', warn: 'warning', bad: 'error' }[level])),
-    h('span.what', { title: e.text }, h('b', subject), text, more.length > 0 && h('span.faint', ` (${more.length + 1} times)`)),
-    details && [h('span.more', !more.length && detailsOf(e)), h('code', e.name)],
-  )
+  const key = e.time + e.name + e.node_id + e.text
+  const omitted = omission(group)
+  return [
+    omitted && h('li.omitted', { key: 'after ' + key }, omitted),
+    h(
+      'li',
+      { key, class: Math.abs(e.at - Number(state.q.at)) < 3000 && 'near' },
+      h('time', { title: clock(e.at) }, when(e.at, time())),
+      h('span', { class: level }, icon(ICONS[level], { info: 'note', warn: 'warning', bad: 'error' }[level])),
+      h('span.what', { title: e.text }, h('b', subject), text, more.length > 0 && h('span.faint', ` (${more.length + 1} times)`)),
+      details && [h('span.more', !more.length && detailsOf(e)), h('code', e.name)],
+    ),
+  ]
 }
 
 /** rangeBar renders the selected time and the range controls. */
@@ -239,6 +251,6 @@ export const emptyState = () =>
     h(
       'pre',
       { tabindex: 0 },
-      'sessions, err := imdgo.OpenMap[string, Session](cache, "sessions",\n\timdgo.TTL(30*time.Minute))\nerr = sessions.Set(ctx, "s-1", Session{User: "Ada"})',
+      'sessions, err := imdgo.OpenMap[string, Session](cache, "sessions",\n    imdgo.TTL(30*time.Minute))\nerr = sessions.Set(ctx, "s-1", Session{User: "Ada"})',
     ),
   )

@@ -1,6 +1,6 @@
 // The cluster state, polled once a second from the member that serves the page.
 
-import { get } from './api.js'
+import { get, getToken } from './api.js'
 import { range, state } from './state.js'
 
 export const data = {
@@ -11,8 +11,8 @@ export const data = {
   partitions: [],
   events: [], // newest first
   now: 0, // the member's clock at the last response, in Unix milliseconds
-  lost: null, // { reason } while the member is unreachable
-  authError: '', // the server's message while it requires a valid token
+  lost: null, // { reason, isAnswer } while polls fail; isAnswer is set if the reason comes from the member
+  authError: null, // { problem, token } while the member requires a token, or a better one
 }
 
 const series = new Map() // by metric name and scope: { name, scope, timestamps, min, mean, max }
@@ -39,6 +39,7 @@ export const poll = () =>
   }))
 
 async function update() {
+  const token = getToken()
   try {
     const [status, members, problems, maps, events] = await Promise.all([
       get('v1/status'),
@@ -68,12 +69,13 @@ async function update() {
       partitions,
       now: Date.parse(status.time),
       lost: null,
-      authError: '',
+      authError: null,
     })
     lastResponse = performance.now()
   } catch (e) {
-    if (e.status === 401) data.authError = e.message
-    else data.lost = { reason: e.message }
+    const needsToken = e.status === 401 || e.type === 'imdgo:unauthorized' || e.type === 'imdgo:forbidden'
+    data.authError = needsToken ? { problem: e, token } : null
+    data.lost = needsToken ? null : { reason: e.message, isAnswer: e.type !== undefined }
   }
 }
 

@@ -3,6 +3,7 @@
 import { explain } from './api.js'
 import { poll } from './data.js'
 import { $, h, patch } from './dom.js'
+import { markSpaces } from './format.js'
 import { redraw } from './redraw.js'
 
 let timer
@@ -30,7 +31,7 @@ function open(...content) {
  * the success message. fields are additional dialog elements.
  */
 export function confirm({ title, text, word, fields, button, danger, act }) {
-  const isRight = () => !word || $('#word').value === word
+  const isRight = () => !word || markSpaces($('#word').value).normalize() === word.normalize()
   open(
     h('h2', title),
     text.map(t => t && h('p', t)),
@@ -41,6 +42,7 @@ export function confirm({ title, text, word, fields, button, danger, act }) {
         'Type ',
         h('b', word),
         ' to confirm',
+        word.includes('␣') && ' (␣ is a space)',
         h('input', {
           id: 'word',
           autocomplete: 'off',

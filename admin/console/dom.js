@@ -19,9 +19,11 @@ export function h(name, ...rest) {
   return { tag, attributes, children: flat(rest) }
 }
 
+/** escaped returns text as JavaScript's escape sequences. */
+export const escaped = text => text.replace(/[^]/g, unit => '\\u' + unit.charCodeAt(0).toString(16).padStart(4, '0'))
+
 /** escapeInvisible escapes characters that could hide or reorder text, as the imdgo command does. All text on the page passes through it. */
-const escapeInvisible = text =>
-  String(text).replace(/(?!\n)[\p{C}\p{Zl}\p{Zp}]/gu, c => c.replace(/[^]/g, unit => '\\u' + unit.charCodeAt(0).toString(16).padStart(4, '0')))
+const escapeInvisible = text => String(text).replace(/(?!\n)[\p{C}\p{Zl}\p{Zp}]/gu, escaped)
 
 /** patch updates an element's children to match a list of nodes. */
 export function patch(parent, ...nodes) {

@@ -1,35 +1,36 @@
 import { call, explain } from './api.js'
 import { data, serverTime, self, time } from './data.js'
 import { h } from './dom.js'
-import { detail, entryParams } from './entry.js'
-import { bytes, clock, int, duration } from './format.js'
+import { detail } from './entry.js'
+import { bytes, clock, int, duration, visible } from './format.js'
+import { tagButton } from './invalidate.js'
 import { pageHeader, lifetimeOf, meter, hasRole, emptyState, sortedMaps } from './components.js'
 import { redraw } from './redraw.js'
-import { go, link, mapKey, mapOf, mapTitle, replace, state } from './state.js'
+import { entryParams, go, keyTitle, link, mapKey, mapOf, mapTitle, replace, state } from './state.js'
 
 const PAGE_SIZE = 100
 
-// The displayed keys. They are fetched once, and reloaded on request.
+// The displayed keys. They are fetched once per visit, and reloaded on request.
 let list = { entries: [] }
 
 const selectedMap = () => (state.q.map === undefined ? sortedMaps()[0] : data.maps.find(m => m.name === mapOf(state.q.map)))
 
-/** load fetches the next page of keys. */
-async function load(l) {
+/** load fetches up to count more keys, and shows them after those in kept. */
+async function load(l, count = PAGE_SIZE, kept = l.entries) {
   l.busy = true
+  redraw()
   const found = []
+  let page = { cursor: kept.length ? l.cursor : '', done: false }
   try {
-    while (!l.done && found.length < PAGE_SIZE) {
-      const { json: page } = await call('list', { map: l.map, key: l.prefix }, { limit: PAGE_SIZE - found.length, cursor: l.cursor })
+    while (!page.done && found.length < count) {
+      const limit = Math.min(count - found.length, PAGE_SIZE)
+      page = (await call('list', { map: l.map, key: l.prefix }, { limit, cursor: page.cursor })).json
       if (l !== list) return // superseded by another list
       found.push(...page.entries.map(e => ({ ...e, key: e.key_escaped ?? e.key })))
-      l.cursor = page.cursor
-      l.done = page.done
     }
     for (const e of found) e.expiry = e.ttl_ms === null ? 0 : serverTime() + e.ttl_ms
-    l.entries = [...l.entries, ...found].sort((a, b) => (a.key < b.key ? -1 : 1))
-    l.at = time()
-    l.error = ''
+    l.entries = [...kept, ...found].sort((a, b) => (a.key < b.key ? -1 : 1))
+    Object.assign(l, { cursor: page.cursor, done: page.done, at: time(), error: '' })
   } catch (e) {
     l.error = explain(e)
   } finally {
@@ -44,8 +45,17 @@ function startList(map, prefix) {
   load(list)
 }
 
-/** reload fetches the keys again after a write. */
-const reload = () => startList(list.map, list.prefix)
+/** reload fetches the keys again. The old ones stay until then, so that the list keeps its scroll position. */
+function reload() {
+  if (list.map === undefined) return // the user has left the page
+  list = { ...list }
+  load(list, Math.max(list.entries.length, PAGE_SIZE), [])
+}
+
+/** forgetKeys makes the next visit to the page fetch the keys again, because another page may clear their map. */
+export function forgetKeys() {
+  list = { entries: [] }
+}
 
 let searchTimer
 
@@ -71,6 +81,8 @@ export function entries() {
       'Entries',
       `Read from ${self()?.name ?? 'this member'} at ${clock(list.at || time())}. `,
       h('button.link', { onclick: reload, disabled: list.busy }, 'Reload'),
+      ' ',
+      tagButton(reload),
     ),
     h(
       'div.split',
@@ -95,7 +107,7 @@ export function entries() {
             spellcheck: 'false',
             oninput: search,
           }),
-          hasRole('write') && h('a.button', { href: link('entries', { map: mapKey(m.name), prefix, new: 1 }) }, 'New'),
+          hasRole('write') && !m.invalidation && h('a.button', { href: link('entries', { map: mapKey(m.name), prefix, new: 1 }) }, 'New'),
         ),
         h('p.faint', { role: 'status' }, summary(m, prefix)),
         list.error && h('p.bad', list.error),
@@ -118,8 +130,8 @@ function summary(m, prefix) {
   const isOne = list.entries.length === 1
   if (list.busy && !list.entries.length) return 'Loading…'
   if (list.error) return null
-  if (!list.entries.length) return prefix ? [`No key starts with `, h('code', prefix), '. The search is case-sensitive.'] : 'This map is empty.'
-  if (prefix) return [list.done ? `${n} ${isOne ? 'key starts' : 'keys start'} with ` : `${n} keys start with `, h('code', prefix), '. The map may have more.']
+  if (!list.entries.length) return prefix ? [`No key starts with `, h('code', visible(prefix)), '. The search is case-sensitive.'] : 'This map is empty.'
+  if (prefix) return [`${n} ${isOne ? 'key starts' : 'keys start'} with `, h('code', visible(prefix)), list.done ? '.' : '. The map may have more.']
   return list.done ? `${n} ${isOne ? 'entry' : 'entries'}` : `${n} of ${int(m.entries)} entries, in no particular order`
 }
 
@@ -141,7 +153,7 @@ function keys(m, prefix) {
             class: isSelected && 'selected',
             onclick: event => event.target.closest('a') || go('entries', entryParams(m, prefix, params)),
           },
-          h('td', h('a', { href: link('entries', entryParams(m, prefix, params)), 'aria-current': isSelected && 'true' }, e.key || '(empty key)')),
+          h('td', h('a', { href: link('entries', entryParams(m, prefix, params)), 'aria-current': isSelected && 'true' }, keyTitle(e.key))),
           h('td.num.nowrap', bytes(e.size)),
           h(
             'td.num.nowrap',

@@ -1,5 +1,7 @@
 // Formatting and parsing of numbers, sizes and times. A non-breaking space keeps a number and its unit on one line.
 
+import { escaped } from './dom.js'
+
 const NBSP = '\u00a0'
 
 export const int = n => Math.round(n).toLocaleString('en-US')
@@ -11,8 +13,15 @@ export const count = n =>
   n >= 1e6 ? short(n / 1e6) + NBSP + 'M' : n >= 1e4 ? short(n / 1e3) + NBSP + 'k' : n > 0 && n < 9.95 && !Number.isInteger(n) ? n.toFixed(1) : int(n)
 /** entriesOf formats an entry count. */
 export const entriesOf = n => int(n) + (n === 1 ? ' entry' : ' entries')
+export const versionText = version => (version ? BigInt(version).toLocaleString('en-US') : 'unknown')
 export const rate = n => count(n) + '/s'
-export const percent = n => (Math.floor(n * 10) / 10).toFixed(1) + NBSP + '%' // 99.96 is not 100
+export const percent = n => (n < 100 ? Math.min(n, 99.9) : n).toFixed(1) + NBSP + '%' // 99.96 is not 100
+
+/** markSpaces replaces the spaces that a browser would collapse. */
+export const markSpaces = text => text.replace(/^ +| +$| {2,}/g, spaces => '␣'.repeat(spaces.length))
+
+/** visible tells apart keys and names that would look the same. The server escapes only what Unicode calls unprintable. */
+export const visible = name => markSpaces(name.replace(/[\p{Default_Ignorable_Code_Point}\u2800␣]/gu, escaped))
 
 export function bytes(n) {
   if (n < 1024) return int(n) + NBSP + 'B'
@@ -48,10 +57,10 @@ const date = t => new Date(t).toLocaleDateString('en-GB', { day: 'numeric', mont
 /** when formats a time of day, with the date unless it is today. */
 export const when = (t, now) => (date(t) === date(now) ? clock(t) : date(t) + ' ' + clock(t, false))
 
-/** parseDuration parses text such as "1 h 30 min" into milliseconds. It returns 0 for none, and undefined for invalid text. */
+/** parseDuration parses text such as "1 h 30 min" into milliseconds. It returns 0 for never, and undefined for invalid text. */
 export function parseDuration(text) {
   text = text.trim().toLowerCase()
-  if (text === '' || text === 'none' || text === 'never') return 0
+  if (text === 'none' || text === 'never') return 0
   const units = { ms: 1, s: 1e3, sec: 1e3, m: 6e4, min: 6e4, h: 36e5, d: 864e5, day: 864e5, days: 864e5 }
   let sum = 0
   const rest = text.replace(/(\d+(?:\.\d+)?)\s*([a-z]+)\s*/g, (all, n, unit) => (Object.hasOwn(units, unit) ? ((sum += n * units[unit]), '') : all))

@@ -3,7 +3,7 @@ import { data, leader, quorum, nameOf, self, voters } from './data.js'
 import { confirm } from './dialog.js'
 import { h, icon } from './dom.js'
 import { int, percent, duration } from './format.js'
-import { GUIDE, pageHeader, hasRole, ICONS } from './components.js'
+import { afterCrash, GUIDE, pageHeader, hasRole, ICONS } from './components.js'
 import { redraw } from './redraw.js'
 
 const stopped = new Set() // the members selected for the what-if analysis
@@ -105,20 +105,26 @@ function outcome() {
   const lostMembers = data.members.filter(m => m.error || stopped.has(m.node_id))
   if (!lostMembers.length) return h('p.dim', 'Select one or more members.')
   const liveMembers = data.members.length - lostMembers.length
-  const liveVoters = voters().filter(m => !lostMembers.includes(m)).length
+  const selected = lostMembers.filter(m => !m.error)
+  const { liveVoters, lostPartitions: lost } = afterCrash(selected)
+  // The Members page calls this member safe to stop, because it hands over its vote and its partitions first.
+  const graceful = selected.length === 1 && selected[0].safe_to_stop && `if ${selected[0].name} shuts down gracefully`
   const writes = liveVoters >= quorum()
-  const lost = data.partitions.filter(p => p.replicas.every(id => lostMembers.some(m => m.node_id === id))).length
   const rows = [
     writes
       ? lostMembers.some(m => m.role === 'leader' && !m.error)
         ? ['warn', 'Writes', 'Writes pause for a few milliseconds if the leader shuts down gracefully, and for up to a few seconds if it crashes.']
         : ['ok', 'Writes', 'Writes continue.']
-      : ['bad', 'Writes', `Writes fail if these members stop at the same time: ${liveVoters} of ${voters().length} voters would remain (quorum: ${quorum()}).`],
+      : graceful
+        ? ['warn', 'Writes', `Writes continue ${graceful}. If it crashes, writes fail until it is back.`]
+        : ['bad', 'Writes', `Writes fail if these members stop at the same time: ${liveVoters} of ${voters().length} voters would remain (quorum: ${quorum()}).`],
     liveMembers ? ['ok', 'Reads', 'Reads continue on the remaining members.'] : ['bad', 'Reads', 'Reads fail, because no member remains.'],
     liveMembers ? ['ok', 'Entries', 'The other members keep the entries of replicated maps.'] : ['bad', 'Entries', 'Lost, unless the members have data directories.'],
     data.partitions.length &&
       (lost
-        ? ['bad', 'Partitioned maps', `${lost} partitions lose all their replicas if these members stop at the same time without data directories.`]
+        ? graceful && !afterCrash([]).lostPartitions
+          ? ['warn', 'Partitioned maps', `All partitions keep a replica ${graceful}. If it crashes without a data directory, ${lost} lose their entries.`]
+          : ['bad', 'Partitioned maps', `${lost} partitions lose all their replicas if these members stop at the same time without data directories.`]
         : ['ok', 'Partitioned maps', 'All partitions keep a replica.']),
   ].filter(Boolean)
   return h(

@@ -1,11 +1,11 @@
 // The page layout: headline, navigation and keyboard shortcuts.
 
-import { hasToken, sentence, setToken } from './api.js'
+import { sentence } from './api.js'
 import { timeAtPointer } from './bands.js'
 import { data, nameOf, poll, dataAge, time, voters } from './data.js'
 import { help } from './dialog.js'
 import { $, h, icon, patch } from './dom.js'
-import { entries } from './entries.js'
+import { entries, forgetKeys } from './entries.js'
 import { events } from './events.js'
 import { clock, duration, zone } from './format.js'
 import { health } from './health.js'
@@ -16,6 +16,7 @@ import { ICONS } from './components.js'
 import { partitions } from './partitions.js'
 import { drawPlots, plots } from './plots.js'
 import { onRedraw, redraw } from './redraw.js'
+import { account, signInForm } from './signin.js'
 import { go, link, selectedTime, PAGES, range, read, replace, state } from './state.js'
 
 const VIEWS = { overview, members, partitions, maps, entries, events, health }
@@ -24,6 +25,12 @@ const root = document.documentElement
 /** headline returns the severity, the headline and the advice. They come from the server, so that the console, the command and the API agree. */
 function headline() {
   if (data.authError) return ['lock', 'Sign in to see the cluster', 'The console needs a token.']
+  if (data.lost?.isAnswer)
+    return [
+      'bad',
+      'The member reports an error',
+      `${sentence(data.lost.reason)}${data.status ? ` The data shown is ${duration(dataAge())} old.` : ''} Retrying every second.`,
+    ]
   if (!data.status)
     return data.lost
       ? ['bad', 'The member is unreachable', data.lost.reason + ' Retrying every second.']
@@ -112,6 +119,7 @@ function head([level, text, advice]) {
       !data.lost &&
       state.page !== 'health' &&
       h('a.button', { href: link('health') }, 'What to do'),
+    account(),
     data.status &&
       h(
         'div.at',
@@ -135,26 +143,6 @@ function head([level, text, advice]) {
       ),
   ]
 }
-
-const signInForm = () =>
-  h(
-    'form.empty',
-    {
-      onsubmit: e => {
-        e.preventDefault()
-        setToken($('#token').value.trim())
-        poll().then(redraw)
-      },
-    },
-    h('h1', 'Sign in'),
-    h('p', 'Each line of the token file has the form role:token. Enter the part after the colon. The browser forgets the token when you close this tab.'),
-    h(
-      'div.actions',
-      h('input.grow', { id: 'token', type: 'password', 'aria-label': 'Token', autocomplete: 'off', value: '' }),
-      h('button.button.primary', 'Sign in'),
-    ),
-    h('p.bad', { role: 'alert' }, hasToken() && 'This token is not valid.'),
-  )
 
 let announced = ''
 let wantsSearch = false // the search field may not be rendered yet
@@ -204,7 +192,12 @@ function pause() {
 }
 
 function navigate() {
-  if (read()) scrollTo(0, 0)
+  const { page, q } = state
+  read()
+  if (state.page !== page) forgetKeys()
+  // On a narrow screen, the selected map or entry replaces its list; see narrow.css.
+  const replacesList = ['map', 'key', 'new'].some(name => state.q[name] !== q[name]) && matchMedia('(max-width: 1000px)').matches
+  if (state.page !== page || replacesList) scrollTo(0, 0)
   redraw()
 }
 
@@ -251,6 +244,13 @@ function onPointerMove(event) {
   redraw()
 }
 
+/** ignoreSecondClick keeps a double click from acting twice, or from pressing the button that its first click has revealed. */
+function ignoreSecondClick(event) {
+  if (event.detail < 2 || !event.target.closest('.actions .button')) return
+  event.preventDefault()
+  event.stopPropagation()
+}
+
 /** tick polls once a second, unless the page is hidden or paused. */
 async function tick() {
   const start = performance.now()
@@ -269,6 +269,7 @@ document.addEventListener('pointerleave', () => {
   state.hover = 0
   redraw()
 })
+document.addEventListener('click', ignoreSecondClick, { capture: true })
 document.addEventListener('click', event => {
   const at = timeAtPointer(event)
   if (at) go(state.page, { ...state.q, at })

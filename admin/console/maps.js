@@ -1,9 +1,10 @@
 import { mapPath, request } from './api.js'
-import { data, nameOf, seriesOf, valueAt } from './data.js'
+import { data, nameOf } from './data.js'
 import { confirm } from './dialog.js'
 import { h } from './dom.js'
 import { bytes, entriesOf, percent, rate } from './format.js'
-import { expiryOf, isAtLimit, pageHeader, limitsOf, mapTable, hasRole, emptyState, readsOf, sortedMaps } from './components.js'
+import { expiryOf, hitRatio, isAtLimit, pageHeader, limitsOf, mapTable, hasRole, emptyState, readsOf, sortedMaps } from './components.js'
+import { tagButton } from './invalidate.js'
 import { mapPlots, plots } from './plots.js'
 import { link, mapKey, mapOf, mapTitle, state } from './state.js'
 
@@ -14,7 +15,8 @@ export function maps() {
   return [
     pageHeader(
       'Maps',
-      `${entriesOf(data.maps.reduce((sum, m) => sum + m.entries, 0))} in ${data.maps.length} ${data.maps.length > 1 ? 'maps' : 'map'}. ${summary()}`,
+      `${entriesOf(total('entries'))} in ${data.maps.length} ${data.maps.length > 1 ? 'maps' : 'map'}. ${summary()} `,
+      tagButton(),
     ),
     h('section', { key: 'memory', class: selected && 'behind' }, memoryUsage()),
     h('section', { key: 'table', class: selected && 'behind' }, mapTable(selected?.name)),
@@ -22,14 +24,15 @@ export function maps() {
   ]
 }
 
+const total = field => data.maps.reduce((sum, m) => sum + m[field], 0)
+
 /** summary describes the hit ratio, and whether the cache is full. */
 function summary() {
-  const hits = valueAt(seriesOf('hits'), 0)
-  const misses = valueAt(seriesOf('misses'), 0)
+  const ratio = hitRatio({ hits: total('hits'), misses: total('misses') })
   const { entry_bytes: used, entry_budget_bytes: budget } = data.status
   const atLimit = data.maps.filter(isAtLimit).map(m => mapTitle(m.name))
   return [
-    hits + misses > 0 && `${percent((100 * hits) / (hits + misses))} of reads are hits.`,
+    ratio !== undefined && `Since the members started, ${percent(ratio)} of reads were hits.`,
     data.problems.some(p => p.name === 'writes_rejected')
       ? 'Writes to a full map fail.'
       : budget > 0 && used > 0.97 * budget
@@ -80,6 +83,7 @@ function detail(m) {
       h('h2', mapTitle(m.name)),
       h('span.dim', `keys: ${m.key_type}, values: ${m.invalidation ? 'in each process' : m.value_encoding}`),
       h('a.button.right', { href: link('entries', { map: mapKey(m.name) }) }, 'Show entries'),
+      h('a.button.quiet.close', { href: link('maps', { sort: state.q.sort }) }, 'Close'),
     ),
     h(
       'div',

@@ -1,7 +1,7 @@
 // Events as short sentences: a subject and a phrase. An event without a phrase shows its log message.
 
 import { nameOf } from './data.js'
-import { bytes, clock, int, duration } from './format.js'
+import { bytes, clock, int, duration, visible } from './format.js'
 import { mapTitle } from './state.js'
 
 const PHRASES = {
@@ -56,7 +56,7 @@ const phraseOf = name => (Object.hasOwn(PHRASES, name) ? PHRASES[name] : undefin
 /** UNKNOWN holds the placeholders for missing details. */
 const UNKNOWN = { actor: 'a client', key: 'an entry', target: 'a member' }
 
-const short = key => (key.length > 60 ? key.slice(0, 60) + '…' : key)
+const short = key => visible(key.length > 60 ? key.slice(0, 60) + '…' : key)
 
 /** describe returns an event's subject and phrase. */
 export function describe(e) {
@@ -78,11 +78,17 @@ export function grouped(events) {
   return out
 }
 
+/** omission describes the events that a member's rate limit drops after those of a group, if it has been reached. */
+export function omission(group) {
+  const e = group.find(e => e.details?.omitted_until)
+  return e && `Any more ${e.name} events until ${clock(Date.parse(e.details.omitted_until))} are only in the log of ${nameOf(e.node_id)}.`
+}
+
 /** detailsOf formats the details that the phrase omits. */
 export function detailsOf(e) {
   const known = phraseOf(e.name) ? ['node', 'map', 'actor', 'key', 'target', 'cluster', 'previous_cluster', 'previous_node', 'group'] : ['node', 'map']
   return Object.entries(e.details ?? {})
-    .filter(([name]) => !known.includes(name))
+    .filter(([name]) => !known.includes(name) && name !== 'omitted_until')
     .map(([name, value]) => name.replace(/_bytes$/, '').replaceAll('_', ' ') + ' ' + readable(name, value))
     .join(', ')
 }

@@ -1,5 +1,7 @@
 // The page's state lives in the URL fragment, so that links can be shared. It never contains a secret.
 
+import { visible } from './format.js'
+
 export const PAGES = ['Overview', 'Members', 'Partitions', 'Maps', 'Entries', 'Events', 'Health']
 
 /** RANGES holds each time range's length, sample interval and axis tick interval, in seconds. */
@@ -35,13 +37,11 @@ export function replace(page, parameters) {
   read()
 }
 
-/** read loads the state from the URL, and reports whether the page, map or key changed. */
+/** read loads the state from the URL. */
 export function read() {
   const [page, query] = location.hash.slice(1).split('?')
-  const before = [state.page, state.q.map, state.q.key].join('\n')
   state.page = PAGES.some(p => p.toLowerCase() === page) ? page : 'overview'
   state.q = Object.fromEntries(new URLSearchParams(query))
-  return before !== [state.page, state.q.map, state.q.key].join('\n')
 }
 
 /** FIRST_RANGES fit a history that would leave most of the shortest selectable range blank. */
@@ -68,4 +68,10 @@ export const selectedTime = () => state.hover || Number(state.q.at) || 0
 export const mapKey = name => (name === '' ? '~default' : name.startsWith('~') ? '~' + name : name)
 export const mapOf = parameter =>
   parameter === undefined ? undefined : parameter === '~default' ? '' : parameter.startsWith('~~') ? parameter.slice(1) : parameter
-export const mapTitle = name => name || 'default map'
+
+/** entryParams returns an entry's URL parameters. */
+export const entryParams = (m, prefix, key) => ({ map: mapKey(m.name), prefix, as: state.q.as, ...key })
+
+/** mapTitle and keyTitle return a map's name and a key as the page shows them. */
+export const mapTitle = name => visible(name) || 'default map'
+export const keyTitle = key => visible(key) || '(empty key)'

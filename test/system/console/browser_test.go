@@ -127,14 +127,50 @@ func (p *page) waitForText(texts ...string) {
 	}
 }
 
+// wantNoText checks that the page does not contain text now.
+func (p *page) wantNoText(text string) {
+	p.Helper()
+	p.want(fmt.Sprintf("!document.body.innerText.includes(%q)", text))
+}
+
+// want checks that a JavaScript expression is truthy now.
+func (p *page) want(expression string) {
+	p.Helper()
+	ctx, cancel := context.WithTimeout(p.ctx, waitTimeout)
+	defer cancel()
+	ok, err := chromedp.Run(ctx, chromedp.Evaluate[bool]("!!("+expression+")"))
+	if !ok {
+		p.Errorf("not true: %s (%v); the page shows:\n%.3000s", expression, err, p.text())
+	}
+}
+
+// control returns an expression for the first enabled button or link whose label starts with text.
+func control(text string) string {
+	return fmt.Sprintf(`[...document.querySelectorAll('dialog[open] button, button, a, summary')].find(e =>
+		e.innerText.trim().startsWith(%q) && !e.disabled && e.checkVisibility() &&
+		(!document.querySelector('dialog[open]') || e.closest('dialog')))`, text)
+}
+
 // click clicks the first enabled button or link whose label starts with text.
 func (p *page) click(text string) {
 	p.Helper()
-	find := fmt.Sprintf(`[...document.querySelectorAll('dialog[open] button, button, a, summary')].find(e =>
-		e.innerText.trim().startsWith(%q) && !e.disabled && e.checkVisibility() &&
-		(!document.querySelector('dialog[open]') || e.closest('dialog')))`, text)
-	p.waitFor(find)
-	p.run(chromedp.Evaluate[chromedp.Void](find + ".click()"))
+	p.waitFor("(e => e && (e.click(), true))(" + control(text) + ")") // in one step, because the page keeps changing
+}
+
+// center returns the position of the control whose label starts with text.
+func (p *page) center(text string) (x, y float64) {
+	p.Helper()
+	p.waitFor(control(text))
+	at, err := chromedp.Run(p.ctx, chromedp.Evaluate[[2]float64](
+		"(r => [r.x + r.width / 2, r.y + r.height / 2])("+control(text)+".getBoundingClientRect())"))
+	check(p, err)
+	return at[0], at[1]
+}
+
+// inView returns an expression that is true if an element is entirely between the header and the window's bottom.
+func inView(selector string) string {
+	return fmt.Sprintf(`(r => r?.height > 0 && r.top >= document.querySelector('#head').getBoundingClientRect().bottom
+		&& r.bottom <= innerHeight + 1)(document.querySelector(%q)?.getBoundingClientRect())`, selector)
 }
 
 // fill types text into a field, replacing its content.
@@ -155,7 +191,7 @@ func (p *page) screenshot(name string) {
 	for _, size := range []struct {
 		name          string
 		width, height int64
-	}{{"narrow", 360, 800}, {"middle", 1100, 800}, {"wide", 1440, 900}} {
+	}{{"narrow", 360, 800}, {"middle", 1280, 800}, {"wide", 1440, 900}} {
 		for _, theme := range []string{"dark", "light"} {
 			p.run(chromedp.EmulateViewport(size.width, size.height),
 				chromedp.Evaluate[chromedp.Void](fmt.Sprintf("document.documentElement.dataset.theme = %q; "+
@@ -166,6 +202,15 @@ func (p *page) screenshot(name string) {
 			check(p, os.WriteFile(filepath.Join(dir, name+"-"+size.name+"-"+theme+".png"), png, 0o600))
 		}
 	}
+}
+
+// newCache returns a cache of one node, which is closed when the test finishes.
+func newCache(t testing.TB) *imdgo.Cache {
+	t.Helper()
+	c, err := imdgo.New()
+	check(t, err)
+	t.Cleanup(func() { check(t, c.Close()) })
+	return c
 }
 
 // serveConsole serves a cache's console under a path prefix, and returns its URL.

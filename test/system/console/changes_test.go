@@ -2,8 +2,6 @@ package console
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -11,19 +9,13 @@ import (
 	"github.com/chromedp/chromedp"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
 // openStock starts a one-node cache, and returns its map "stock" and a page that shows one of its entries.
 func openStock(t *testing.T) (*imdgo.Map[string, int64], *page) {
 	t.Helper()
-	c, err := imdgo.New()
-	check(t, err)
-	t.Cleanup(func() { check(t, c.Close()) })
-	products, err := imdgo.OpenMap[string, product](c, "products")
-	check(t, err)
-	check(t, products.Set(t.Context(), "kettle", product{"Kettle", 19.5, 9007199254740993}))
+	c := newCache(t)
 	m, err := imdgo.OpenMap[string, int64](c, "stock", imdgo.TTL(time.Hour))
 	check(t, err)
 	check(t, m.Set(t.Context(), "kettle", 9007199254740993))
@@ -41,7 +33,7 @@ func TestEditingAnEntry(t *testing.T) {
 	p.waitForText("Not saved: invalid JSON")
 	p.fill("#value", `{"Stock": 5}`)
 	p.click("Save")
-	p.waitForText("delete the entry, and let your program load it again")
+	p.waitFor(`/^Conditionally setting entry/.test(document.querySelector('.entry [role=alert]').innerText)`)
 	p.fill("#value", "9007199254740995")
 	p.click("Save")
 	p.waitForText("Saved.", "9007199254740995")
@@ -50,20 +42,14 @@ func TestEditingAnEntry(t *testing.T) {
 	}
 
 	p.click("Change expiry")
-	p.fill("#expiry", "soon")
-	p.click("Change")
-	p.waitForText("“soon” is not a duration")
+	for _, text := range []string{"soon", "0", ""} {
+		p.fill("#expiry", text)
+		p.click("Change")
+		p.waitForText("“" + text + "” is not a duration")
+	}
 	p.fill("#expiry", "5 min")
 	p.click("Change")
 	p.waitForText("The entry expires in 5 min", "4 min 5")
-
-	p.click("Edit")
-	p.fill("#value", "7")
-	p.click("Save")
-	p.waitFor(`document.querySelector('pre.value')?.innerText === '7'`)
-	if ttl, _ := m.TTL("kettle"); ttl < 4*time.Minute || ttl > 5*time.Minute {
-		t.Errorf("after an edit, the TTL is %v, want it unchanged", ttl)
-	}
 
 	p.click("New")
 	p.fill("#new-key", "a/b ü?#")
@@ -76,10 +62,6 @@ func TestEditingAnEntry(t *testing.T) {
 	p.click("Delete")
 	p.click("Delete")
 	p.waitForText("There is no such entry")
-
-	p.open("#entries?map=products&key=kettle")
-	p.waitForText(`"Stock": 9007199254740993`, "Only your program can write this value")
-	p.waitFor("![...document.querySelectorAll('button')].some(b => b.innerText === 'Edit')")
 }
 
 // Two users edit one entry. The second is warned before and after saving, and keeps their edits.
@@ -126,7 +108,9 @@ func TestLinksToMissingMapsAndKeys(t *testing.T) {
 
 func TestClearingAMap(t *testing.T) {
 	m, p := openStock(t)
-	p.open("#maps?map=stock")
+	p.waitFor(control("kettle"))
+	p.click("Maps")
+	p.click("stock")
 	p.click("Clear the map")
 	p.waitForText("This deletes 1 entry")
 	p.screenshot("dialog-clear")
@@ -137,6 +121,9 @@ func TestClearingAMap(t *testing.T) {
 	if m.Len() != 0 {
 		t.Errorf("the map has %d entries", m.Len())
 	}
+	p.click("Show entries")
+	p.waitForText("This map is empty")
+	p.wantNoText("kettle")
 }
 
 func TestMapWithMaxIdleHasNoTTL(t *testing.T) {
@@ -175,33 +162,9 @@ func TestLargeMapsAndValues(t *testing.T) {
 	p.fill("#prefix", "99999")
 	p.waitForText("11 keys start with 99999")
 	p.open("#entries?map=large&key=-1")
-	p.waitForText("the first 4 KiB of 102", "0123456789abcdef")
-	p.waitFor("[...document.querySelectorAll('button')].find(b => b.innerText === 'Edit').disabled")
+	p.waitForText("the first 4 KiB of 102", "0123456789abcdef", "too long for a text field")
+	p.want("!" + control("Edit"))
 	p.screenshot("state-large")
-}
-
-func TestSigningIn(t *testing.T) {
-	c, err := imdgo.New()
-	check(t, err)
-	defer c.Close()
-	check(t, c.Set("greeting", "hello"))
-	file := filepath.Join(t.TempDir(), "tokens")
-	check(t, os.WriteFile(file, []byte("write:the-right-token\n"), 0o600))
-	p := browse(t, serveConsole(t, c, admin.WithTokenFile(file)), 1440, 900)
-	p.open("#entries?map=~default&key=greeting")
-	p.waitForText("Sign in to see the cluster")
-	p.waitFor("!document.body.innerText.includes('local')")
-	p.screenshot("state-token")
-	p.fill("#token", "wrong-token")
-	p.click("Sign in")
-	p.waitForText("This token is not valid")
-	p.fill("#token", "the-right-token")
-	p.click("Sign in")
-	p.waitForText("hello", "Edit")
-	p.waitFor("!location.href.includes('token')")
-	p.open("#maps?map=~default")
-	p.waitForText("Show entries")
-	p.waitFor("!document.body.innerText.includes('Clear the map')") // requires the admin role
 }
 
 func TestMemberOperations(t *testing.T) {

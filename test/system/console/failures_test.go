@@ -4,6 +4,8 @@ import (
 	"net/http/httptest"
 	"testing"
 
+	"github.com/chromedp/chromedp"
+
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
@@ -69,6 +71,44 @@ func TestHealthIgnoresTheLagOfAnUnreachableMember(t *testing.T) {
 	p.waitFor(`[...document.querySelectorAll('td[data-label=Lag]')].some(cell => parseInt(cell.innerText) >= 200)`)
 	p.open("#health")
 	p.waitForText("n3 is unreachable", "at most 100 log entries behind, among reachable members")
+}
+
+// One of two members may shut down, but not crash. All pages say so.
+func TestTwoMembersGetOneVerdict(t *testing.T) {
+	c := imdgotest.NewCluster(t, 2)
+	p := browse(t, serveConsole(t, c.Node("n1").Cache), 1280, 800)
+	p.open("#members")
+	p.waitForText("Stop members gracefully, one at a time")
+	p.waitFor(`[...document.querySelectorAll('td.stop')].map(c => c.innerText).join() ===
+		'Yes, if graceful,Yes, if graceful'`)
+	p.click("Health")
+	p.run(chromedp.Click(".choices label:last-child"))
+	p.waitForText("Writes continue if n2 shuts down gracefully. If it crashes, writes fail")
+	p.screenshot("state-two")
+	p.run(chromedp.Click(".choices label:first-child"))
+	p.waitForText("Writes fail if these members stop at the same time")
+}
+
+func TestSavingWithoutAQuorum(t *testing.T) {
+	c := imdgotest.NewCluster(t, 3)
+	m, err := imdgo.OpenMap[string, int](c.Node("n1").Cache, "stock")
+	check(t, err)
+	check(t, m.Set(t.Context(), "kettle", 1))
+	p := browse(t, serveConsole(t, c.Node("n1").Cache), 1280, 800)
+	p.open("#entries?map=stock&key=kettle")
+	p.click("Edit")
+	p.fill("#value", "2")
+	c.Isolate("n1")
+	p.waitFor(`/Writes are blocked|Writes are failing/.test(document.body.innerText)`)
+	p.click("Save")
+	p.waitForText("Saving… The cluster has no leader")
+	p.screenshot("state-saving")
+	p.waitFor(`/^Not saved.*leader/.test(document.querySelector('.entry [role=alert]').innerText)`)
+	p.wantNoText("may have been applied")
+	c.Heal()
+	c.WaitReady()
+	p.click("Save")
+	p.waitForValue("2")
 }
 
 func TestFullMemory(t *testing.T) {

@@ -3,6 +3,8 @@ package console
 import (
 	"fmt"
 	"log/slog"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -150,6 +152,27 @@ func TestUnusualEventsAreShown(t *testing.T) {
 	p.waitForText("a deployment", "odd details", "a client set an entry", "a client removed a member")
 }
 
+// A member shares only 30 events of one name per minute.
+func TestOmittedEventsAreAnnounced(t *testing.T) {
+	c := newCache(t)
+	check(t, c.Set("greeting", "hello"))
+	api := admin.Handler(c, admin.WithoutAuth())
+	for i := range 45 {
+		w := httptest.NewRecorder()
+		api.ServeHTTP(w, httptest.NewRequest("DELETE", fmt.Sprint("/v1/maps/~default/entries/k", i), nil))
+		if w.Code != http.StatusNoContent {
+			t.Fatalf("got status %d: %s", w.Code, w.Body)
+		}
+	}
+	p := browse(t, serveConsole(t, c), 1280, 800)
+	for _, name := range []string{"events", "overview"} {
+		p.open("#" + name)
+		p.waitFor(fmt.Sprintf("document.querySelector('#nav [aria-current]').hash === '#%s'", name))
+		p.waitForText("Any more entry_deleted events until", "are only in the log of")
+		p.checkFit("omitted-" + name)
+	}
+}
+
 func TestEmptyCluster(t *testing.T) {
 	c, err := imdgo.New()
 	check(t, err)
@@ -160,6 +183,7 @@ func TestEmptyCluster(t *testing.T) {
 		p.waitForText("Nothing is stored yet")
 	}
 	p.open("")
+	p.waitForText(`"sessions", imdgo.TTL(30*time.Minute))`)
 	p.screenshot("state-empty")
 }
 
@@ -172,9 +196,9 @@ func TestReadOnlyConsoleHidesValues(t *testing.T) {
 	p := browse(t, serveConsole(t, c, admin.ReadOnly(), admin.HideValues()), 1440, 900)
 	p.open("#entries?map=~default&key=greeting")
 	p.waitForText("Values are hidden on this console", "read-only")
-	p.waitFor(`!/Edit|Delete|New|secret/.test(document.querySelector('#main').innerText)`)
+	p.waitFor(`!/Edit|edit|Delete|New|Invalidate|secret/.test(document.querySelector('#main').innerText)`)
 	p.screenshot("state-hidden")
 	p.open("#maps?map=~default")
 	p.waitForText("Show entries")
-	p.waitFor(`!/Change|Clear/.test(document.querySelector('#main').innerText)`)
+	p.waitFor(`!/Change|Clear|Invalidate/.test(document.querySelector('#main').innerText)`)
 }

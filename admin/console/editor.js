@@ -1,0 +1,198 @@
+// The forms that edit and create an entry. Another client may write the entry at any time, so a save is conditional on the version that the user saw.
+
+import { call, explain, isMissing, readEntry } from './api.js'
+import { leader } from './data.js'
+import { toast } from './dialog.js'
+import { $, h } from './dom.js'
+import { parseDuration, versionText } from './format.js'
+import { colored, syntaxError, hex, indent } from './json.js'
+import { expiryOf, ttlOf } from './components.js'
+import { redraw } from './redraw.js'
+import { entryParams, go, state } from './state.js'
+
+const edits = new Map() // the open editors by the id of their entry: { version, text, error, conflict, isSaving }
+let creation = {} // the form for a new entry: { error, isSaving }
+
+export const isEditing = entry => edits.has(entry.id)
+
+export function startEdit(entry) {
+  edits.set(entry.id, { version: entry.version, text: indent(entry.text), error: '' })
+  redraw()
+  setTimeout(() => $('#value')?.focus())
+}
+
+function closeEditor(entry, message) {
+  edits.delete(entry.id)
+  entry.checked = 0
+  if (message) toast(message)
+  redraw()
+}
+
+const field = (key, text, oninput) =>
+  h('textarea', {
+    key,
+    id: 'value',
+    oninput,
+    rows: Math.min(18, Math.max(4, text.split('\n').length + 1)),
+    'aria-label': 'Value as JSON',
+    spellcheck: 'false',
+    value: text,
+  })
+const keyField = m =>
+  h('input.mono', {
+    id: 'new-key',
+    autocomplete: 'off',
+    spellcheck: 'false',
+    placeholder: m.key_type === 'struct' ? 'A JSON array, such as ["acme",42]' : '',
+    value: '',
+  })
+
+const ttlField = (key, m, keepsTTL) =>
+  h(
+    'div.form',
+    { key },
+    h('label', { for: 'new-ttl' }, 'Expires in'),
+    h('input', { id: 'new-ttl', placeholder: keepsTTL ? 'unchanged' : defaultTTL(m), autocomplete: 'off', value: '' }),
+  )
+
+const defaultTTL = m => (m.ttl_ms ? ttlOf(m) + ' (map default)' : m.max_idle_ms ? expiryOf(m) : 'never')
+
+/** progress renders the state of a form's last save. */
+const progress = form => [
+  h('p.bad', { role: 'alert' }, form.error),
+  h('p.dim', { role: 'status' }, form.isSaving && (leader() ? 'Saving…' : 'Saving… The cluster has no leader, so the member is waiting for one.')),
+]
+
+/** editor renders the form for an entry that is being edited. changed is called after a write. */
+export function editor(entry, m, changed) {
+  const edit = edits.get(entry.id)
+  const { conflict, isSaving: disabled } = edit
+  const version = conflict ? conflict.version : edit.version
+  const isOutdated = entry.version !== undefined && entry.version !== edit.version
+  const keepsTTL = !!version && !m.max_idle_ms // with MaxIdle, a write counts as a use
+  const save = () =>
+    submit(edit, async () => {
+      try {
+        await put(entry.at, version, keepsTTL)
+      } catch (e) {
+        if (e.status !== 412) throw e
+        edit.conflict = await readConflict(entry.at)
+        return
+      }
+      closeEditor(entry, 'Saved.')
+      changed()
+    })
+  const note = conflict
+    ? [
+        h('b', 'Not saved.'),
+        conflict.version
+          ? ` Another client wrote version ${versionText(conflict.version)} after you opened version ${versionText(edit.version)}. Your edits are preserved below.`
+          : ' Another client deleted the entry. Your edits are preserved below.',
+      ]
+    : entry.isMissing
+      ? 'The entry no longer exists.'
+      : isOutdated
+        ? `Another client changed this entry to version ${versionText(entry.version)}. You are editing version ${versionText(edit.version)}.`
+        : `Saving succeeds only if the entry is still at version ${versionText(edit.version)}.`
+  return [
+    h('p.note', { class: conflict ? 'bad' : isOutdated && 'warn', role: 'status' }, note),
+    conflict?.version && [h('h3', 'Current value'), h('pre.value', { tabindex: 0 }, conflict.text ? colored(conflict.text) : hex(conflict.octets)), h('h3', 'Your value')],
+    field(entry.id, edit.text, e => {
+      edit.text = e.target.value
+    }),
+    ttlField(entry.id + ' ttl', m, keepsTTL),
+    progress(edit),
+    h(
+      'div.actions',
+      conflict
+        ? [
+            h('button.button.danger', { onclick: save, disabled }, conflict.version ? 'Overwrite the current value' : 'Save as a new entry'),
+            conflict.version && h('button.button', { onclick: () => closeEditor(entry, 'Your value was discarded.'), disabled }, 'Discard your value'),
+          ]
+        : h('button.button.primary', { onclick: save, disabled }, 'Save'),
+      h('button.button.quiet', { onclick: () => closeEditor(entry), disabled }, 'Cancel'),
+    ),
+  ]
+}
+
+/** creator renders the form for a new entry. changed is called after a write. */
+export function creator(m, changed) {
+  if (!$('#new-key')) creation = {}
+  const form = creation
+  const save = async () => {
+    const keyInput = $('#new-key')
+    const key = keyInput.value
+    try {
+      await put({ map: m.name, key }, null, false)
+    } catch (e) {
+      throw e.status === 412 ? new Error('Not saved: the key already exists.') : e
+    }
+    toast('Saved.')
+    if (keyInput.isConnected) go('entries', entryParams(m, state.q.prefix, { key }))
+    changed()
+  }
+  return h(
+    'form',
+    {
+      onsubmit: event => {
+        event.preventDefault()
+        submit(form, save)
+      },
+    },
+    h('div.form', h('label', { for: 'new-key' }, 'Key'), keyField(m)),
+    field('new', ''),
+    ttlField('new ttl', m, false),
+    h('p.faint', 'The value must be a quoted string, a number, true or false.'),
+    progress(form),
+    h('div.actions', h('button.button.primary', { disabled: form.isSaving }, 'Save')),
+  )
+}
+
+/** submit runs save, unless the form is already being saved. If the user has left the form, an error becomes a toast. */
+async function submit(form, save) {
+  if (form.isSaving) return
+  const input = $('#value')
+  form.isSaving = true
+  form.error = ''
+  redraw()
+  try {
+    await save()
+  } catch (e) {
+    form.error = explain(e)
+    if (!input.isConnected) toast(form.error)
+  }
+  form.isSaving = false
+  redraw()
+}
+
+/** put writes the form's value. version is the expected version, or null if the entry must not exist. */
+async function put(at, version, keepsTTL) {
+  const text = $('#value').value
+  const invalid = syntaxError(text)
+  if (invalid) throw new Error('Not saved: invalid JSON: ' + invalid)
+  const ttl = $('#new-ttl').value.trim()
+  let ms = parseDuration(ttl)
+  if (ttl && ms === undefined) throw new Error(`Not saved: “${ttl}” is not a duration. Enter a duration such as 30 min, or never.`)
+  if (!ttl && keepsTTL) ms = await remainingTTL(at)
+  await call('set', at, { ttl_ms: ms, ...(version ? { if_version: version } : { if_absent: true }) }, text)
+}
+
+/** remainingTTL returns an entry's TTL in milliseconds, or 0 for none. The displayed one may be old, and a new expiry keeps the version. */
+async function remainingTTL(at) {
+  try {
+    return (await call('get', at, { format: 'none', linearizable: true })).json.ttl_ms ?? 0
+  } catch (e) {
+    if (isMissing(e)) return undefined // the write reports the conflict
+    throw new Error('Not saved. ' + explain(e))
+  }
+}
+
+/** readConflict fetches the entry that another client wrote. If it was deleted, the conflict has no version. */
+async function readConflict(at) {
+  try {
+    return await readEntry(at, { linearizable: true })
+  } catch (e) {
+    if (isMissing(e)) return { version: null }
+    throw new Error('Not saved: another client changed the entry. ' + explain(e))
+  }
+}
