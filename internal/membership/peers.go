@@ -34,9 +34,31 @@ type (
 	}
 )
 
-// call fills in the request's header, sends the request to addr, and returns the response. A request that
-// the receiver does not grant is not an error. On error, the response is the zero value.
+// call is like callAny, but a response from another cluster counts as a refusal, and holds nothing but its sender.
+//
+// A request goes to a name, which outlives its cluster. Suppose that all voters restart and form a new cluster, whose
+// leader has the name of the old one. A non-voter of the old cluster still follows that name for a second. It would
+// compare that leader's read index with its own log, and serve an old value. It would also adopt that leader's time.
 func call[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers, addr string,
+	method rpc.Method[Req, Resp], q Req) (Resp, error) {
+	r, err := callAny[Req, Resp, Q, R](ctx, ps, addr, method, q)
+	sender := R(&r).responseHeader().Header
+	if !ps.isInOtherCluster(&sender) {
+		return r, err
+	}
+	var refusal Resp
+	*R(&refusal).responseHeader() = ResponseHeader{Header: sender, Reason: addr + " belongs to another cluster"}
+	return refusal, nil
+}
+
+// isInOtherCluster reports whether a node has entered a cluster that this one has not.
+func (ps *peers) isInOtherCluster(h *Header) bool {
+	return h.Cluster != 0 && h.Cluster != ps.metadata.Cluster()
+}
+
+// callAny fills in the request's header, sends the request to addr, and returns the response, from whichever cluster.
+// A request that the receiver does not grant is not an error. On error, the response is the zero value.
+func callAny[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers, addr string,
 	method rpc.Method[Req, Resp], q Req) (zero Resp, err error) {
 	var r Resp
 	if err := ps.exchange(ctx, addr, uint8(method), Q(&q), R(&r)); err != nil {
@@ -45,7 +67,7 @@ func call[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Con
 	return r, nil
 }
 
-// exchange is the part of call that does not depend on the message types. It fills in the empty response r.
+// exchange is the part of callAny that does not depend on the message types. It fills in the empty response r.
 func (ps *peers) exchange(ctx context.Context, addr string, method uint8, q request, r response) error {
 	ctx, cancel := context.WithTimeout(ctx, rpcTimeout)
 	defer cancel()
@@ -83,7 +105,7 @@ func callGranted[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx cont
 	return r, err
 }
 
-// callAll sends a request to several nodes concurrently. A failed call leaves a zero response.
+// callAll sends a request to several nodes concurrently, as callAny does. A failed call leaves a zero response.
 func callAll[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.Context, ps *peers,
 	nodes []transport.NodeID, method rpc.Method[Req, Resp], q Req) []Resp {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
@@ -91,7 +113,7 @@ func callAll[Req, Resp any, Q requestPtr[Req], R responsePtr[Resp]](ctx context.
 	responses := make([]Resp, len(nodes))
 	var wg panics.Group
 	for i, node := range nodes {
-		wg.Go(func() { responses[i], _ = call[Req, Resp, Q, R](ctx, ps, node.Name(), method, q) })
+		wg.Go(func() { responses[i], _ = callAny[Req, Resp, Q, R](ctx, ps, node.Name(), method, q) })
 	}
 	wg.Wait()
 	return responses

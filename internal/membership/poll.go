@@ -43,7 +43,7 @@ func (e *foreignNodeError) Error() string {
 	return fmt.Sprintf("%s belongs to an unrelated cluster with seeds %q", e.addr, e.seeds)
 }
 
-// poll requests the status of all addrs except this node's own.
+// poll requests the status of all addrs except this node's own. The responses may come from any cluster.
 func (ps *peers) poll(ctx context.Context, addrs []string) pollResult {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
@@ -57,7 +57,7 @@ func (ps *peers) poll(ctx context.Context, addrs []string) pollResult {
 			continue
 		}
 		wg.Go(func() {
-			r, err := call(ctx, ps, addr, methodStatus, StatusRequest{})
+			r, err := callAny(ctx, ps, addr, methodStatus, StatusRequest{})
 			mu.Lock()
 			defer mu.Unlock()
 			if err == nil {
