@@ -162,16 +162,18 @@ func (w *addressWatcher) detectDuplicate(ctx context.Context, other transport.In
 		w.lastResponder = other
 		w.isDuplicate = false
 	case other != w.lastResponder || (w.isDuplicate && w.metadata.Cluster() != 0):
-		name, err := w.cfg.Pool.NameAt(ctx, w.metadata.Name, other)
+		found, err := w.cfg.Pool.NodeAt(ctx, w.metadata.Name, other)
 		if err != nil {
 			return other == w.lastResponder
 		}
 		w.lastResponder = other
-		w.isDuplicate = name == w.metadata.Name || (w.policy.BootstrapQuorum == 1 && w.isSeed(ctx))
+		w.isDuplicate = found.Addr == w.metadata.Name || (w.policy.BootstrapQuorum == 1 && w.isSeed(ctx))
+		if w.isDuplicate {
+			w.ObserveContact(found) // if this node keeps its cluster, the other is an outsider to it
+		}
 	}
 	if w.isDuplicate {
 		w.ObserveDuplicateAddress()
-		w.cfg.Process.ObserveContact(transport.NewNodeID(w.metadata.Name, other)) // this node may keep its cluster
 	}
 	return w.isDuplicate
 }

@@ -48,8 +48,8 @@ func (m *Member) isVacant(ctx context.Context, name string) bool {
 		}
 		ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 		defer cancel()
-		other, _ := m.cfg.Pool.NameAt(ctx, seed, found) // fails if this node's certificate lacks its current name
-		return other == name
+		other, _ := m.cfg.Pool.NodeAt(ctx, seed, found) // fails if this node's certificate lacks its current name
+		return other.Addr == name
 	}
 	seeds := m.cfg.Seeds.Addresses(ctx, lookupInterval)
 	return slices.Contains(seeds, name) && m.leadsHere(ctx, name) && !slices.ContainsFunc(seeds, mayLeadToHolder)

@@ -10,6 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/confirm"
 	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/transport"
+	"github.com/inelpandzic/imdgo/internal/transport/rpc"
 )
 
 // currentMember holds the member of the node's current incarnation, and passes on the calls of the layers that outlive
@@ -73,6 +74,7 @@ func (c *currentMember) serve(info transport.ConnInfo, conn net.Conn) {
 	case m == nil || m.Metadata().Incarnation != info.Self:
 		return // the peer sees the connection close
 	case info.Purpose == transport.PurposeTransfer:
+		m.ObserveAddressCheck(info.Peer)
 		m.Pool().ServeTransfer(conn, info.Peer)
 	default:
 		m.Pool().Serve(conn, info.Peer)
@@ -103,5 +105,12 @@ func (c *currentMember) disconnected() {
 func (c *currentMember) observeDuplicateAddress() {
 	if m := c.Load(); m != nil {
 		m.ObserveDuplicateAddress()
+	}
+}
+
+// observeContact reports a process that cannot send a request; see [rpc.Config.OnContact].
+func (c *currentMember) observeContact(from rpc.Sender) {
+	if m := c.Load(); m != nil {
+		m.ObserveContact(from)
 	}
 }

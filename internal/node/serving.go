@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
 // servingState tells whether eventual lookups may use the local replica. Invalidations wait only for members that are
@@ -55,6 +56,22 @@ func (n *Node) PrepareCheckIn(ctx context.Context) error {
 	}
 	n.Confirmations.MarkStarted()
 	return nil
+}
+
+// CheckOutsiders reports whether a process that may make invalidations runs outside the cluster. Between two
+// incarnations, this node cannot rule that out.
+func (n *Node) CheckOutsiders() bool {
+	m := n.member.Load()
+	return m == nil || m.CheckOutsiders()
+}
+
+// GoneOutsiders returns the number of such processes that have gone without joining. To a closing node, all have gone.
+func (n *Node) GoneOutsiders(isClosing bool) uint64 { return n.process.GoneOutsiders(isClosing) }
+
+// ReportsOutsider reports whether a member has told the leader of such a process.
+func (n *Node) ReportsOutsider(member string) bool {
+	m := n.member.Load()
+	return m != nil && m.ReportsOutsider(transport.NodeID(member))
 }
 
 // AwaitChange sleeps for d, or until the node learns the cluster time or its leader may have changed.

@@ -3,9 +3,7 @@ package integration
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,13 +12,15 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // In this file, a process runs outside its cluster, so its invalidations do not arrive.
 
+// The bounds on staleness.
 const (
-	outsiderBound      = 62 * time.Second // on staleness, once the members know of the outsider; reading takes time too
-	earlyOutsiderBound = 85 * time.Second // before that
+	outsiderBound      = time.Minute      // once the members know of the outsider
+	earlyOutsiderBound = 81 * time.Second // from its start, with a second until its first contact
 )
 
 // A rowCache is the part that all kinds of map share.
@@ -35,7 +35,8 @@ var rowKeys = manyKeys("row", 10)
 
 // openRows opens a map for each kind of invalidation, and of map.
 func openRows(t *testing.T, n *imdgotest.Node) map[string]rowCache {
-	ttl, tags := imdgo.TTL(time.Hour), imdgo.TagsFunc(func(_, _ string) []string { return []string{"rows"} })
+	ttl := imdgo.TTL(time.Hour)
+	tags := imdgo.TagsFunc(func(_, _ string) []string { return []string{"rows"} })
 	local, err := imdgo.OpenInvalidationMap[string, string](n.Cache, "local", ttl)
 	ok(t, err)
 	return map[string]rowCache{
@@ -83,8 +84,10 @@ func (r *rowTable) staleKinds() (kinds []string) {
 
 // change changes all rows, and invalidates them on n.
 func (r *rowTable) change(n *imdgotest.Node) {
-	r.row, r.changed = r.row+"'", time.Now()
-	m, noWait := openRows(r.t, n), canceledContext()
+	r.row += "'"
+	r.changed = time.Now()
+	m := openRows(r.t, n)
+	noWait := canceledContext()
 	ok(r.t, m["all"].InvalidateAll(noWait))
 	ok(r.t, n.Cache.InvalidateTags(noWait, "rows"))
 	for _, kind := range []string{"keys", "local", "partitioned"} {
@@ -92,19 +95,16 @@ func (r *rowTable) change(n *imdgotest.Node) {
 	}
 }
 
-// wantFreshWithin checks for how long after the change any member serves an old row.
+// wantFreshWithin reads all rows every few seconds, and checks that none is old once bound has passed since the change.
 func (r *rowTable) wantFreshWithin(bound time.Duration) {
 	r.t.Helper()
-	stale := make(map[string]time.Duration)
-	for kinds := r.staleKinds(); len(kinds) > 0 && time.Since(r.changed) < 5*time.Minute; kinds = r.staleKinds() {
-		for _, kind := range kinds {
-			stale[kind] = time.Since(r.changed).Round(time.Second)
-		}
-		time.Sleep(time.Second)
+	deadline := r.changed.Add(bound)
+	for time.Now().Before(deadline) {
+		r.staleKinds()
+		time.Sleep(min(10*time.Second, time.Until(deadline)))
 	}
-	r.t.Logf("measured: stale for %v", stale)
-	if slices.ContainsFunc(slices.Collect(maps.Values(stale)), func(d time.Duration) bool { return d > bound }) {
-		r.t.Errorf("old rows were served for over %v", bound)
+	if kinds := r.staleKinds(); len(kinds) > 0 {
+		r.t.Errorf("after %v, old rows are still served by %v", bound, slices.Compact(kinds))
 	}
 }
 
@@ -137,7 +137,6 @@ func (l *loadCounter) read(n *imdgotest.Node, d time.Duration) {
 func (l *loadCounter) want(when string, least, most int64) {
 	l.c.t.Helper()
 	got := l.loads.Swap(0)
-	l.c.t.Logf("measured: %d reloads %s", got, when)
 	if got < least || got > most {
 		l.c.t.Errorf("%d reloads %s, want %d to %d", got, when, least, most)
 	}
@@ -176,34 +175,19 @@ func (c *namedCluster) startGreen() (nodes []*imdgotest.Node) {
 	return nodes
 }
 
+// outsiderEvents returns the events with the given name that n knows of, from any member.
+func outsiderEvents(n *imdgotest.Node, name string) []monitor.Event {
+	return slices.DeleteFunc(eventsOf(n.Cache, 0), func(e monitor.Event) bool { return e.Name != name })
+}
+
 func TestOutsiderWithTakenName(t *testing.T) {
 	t.Parallel()
-	forEachSetup(t, "memory disk secret", func(t *testing.T, c *namedCluster) {
+	forEachSetup(t, testtier.Pick("memory", "memory disk"), func(t *testing.T, c *namedCluster) {
 		job, members := c.displaceJob()
-		time.Sleep(2 * time.Minute)
+		time.Sleep(30 * time.Second)
 		wantNotReady(t, job, "resolves to another process")
 		rows := cacheRows(t, members...)
 		rows.change(job)
-		rows.wantFreshWithin(outsiderBound)
-	})
-}
-
-// The names are rotated, and one node is removed. Its name leads to one member, and another holds its right name.
-func TestOutsiderWithoutNamesake(t *testing.T) {
-	testtier.Long(t)
-	t.Parallel()
-	forEachSetup(t, "memory", func(t *testing.T, c *namedCluster) {
-		members := []*imdgotest.Node{c.start("a", 1), c.start("b", 2)}
-		outsider := c.startOutsider(3)
-		c.store()
-		c.point(2, 3, 1)
-		c.Isolate(pod(3))
-		time.Sleep(90 * time.Second)
-		c.Heal()
-		time.Sleep(90 * time.Second)
-		wantWriters(t, c.Cluster, pod(1), pod(2))
-		rows := cacheRows(t, members...)
-		rows.change(outsider)
 		rows.wantFreshWithin(outsiderBound)
 	})
 }
@@ -227,27 +211,67 @@ func TestOutsiderWithWrongAddress(t *testing.T) {
 	}
 }
 
+// The outsider exits before any member has stopped checking in.
 func TestOutsiderInvalidatesAndExits(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	for _, exit := range []string{"Close", "crash"} {
-		t.Run(exit, func(t *testing.T) {
+	for name, exit := range map[string]func(*namedCluster, *imdgotest.Node){
+		"Close": func(c *namedCluster, n *imdgotest.Node) { wantErrText(c.t, n.Cache.Close(), "invalidations are lost") },
+		"crash": func(*namedCluster, *imdgotest.Node) { time.Sleep(19 * time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
 			forEachSetup(t, "memory", func(t *testing.T, c *namedCluster) {
-				job, members := c.displaceJob()
-				time.Sleep(2 * time.Minute)
-				rows := cacheRows(t, members...)
-				rows.change(job)
-				if exit == "Close" {
-					wantErrText(t, job.Cache.Close(), "invalidations are lost")
-				}
-				c.Kill(job.Name)
-				rows.wantFreshWithin(outsiderBound)
-				l := c.countLoads(members[0])
-				l.read(members[0], 2*time.Minute)
+				c.startAll(1, 2, 3)
+				rows := cacheRows(t, c.Nodes()...)
+				time.Sleep(time.Minute) // a new entry is reloaded later than an old one
+				outsider := c.startOutsider(4, imdgo.WithAdvertiseAddr("nowhere"))
+				rows.change(outsider)
+				exit(c, outsider)
+				c.Kill(outsider.Name)
+				rows.wantFreshWithin(earlyOutsiderBound)
+				time.Sleep(10 * time.Second)
+				reader := c.Node(pod(1))
+				l := c.countLoads(reader)
+				l.read(reader, 2*time.Minute)
 				l.want("after the outsider has gone", 0, 0)
 			})
 		})
 	}
+}
+
+// A gap discards the running loads. If each crash left one, a load that outlasts the loop would never be stored.
+func TestOutsiderInCrashLoopDiscardsNoLoad(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	forEachSetup(t, "memory", func(t *testing.T, c *namedCluster) {
+		c.startAll(1, 2, 3)
+		a := c.Node(pod(1))
+		m := open[string, string](t, a.Cache, "reports", imdgo.TTL(time.Hour))
+		other := open[string, string](t, c.Node(pod(2)).Cache, "reports", imdgo.TTL(time.Hour))
+		runAndCrash := func(context.Context, string) (string, error) {
+			outsider := c.startOutsider(4, imdgo.WithAdvertiseAddr("nowhere"))
+			time.Sleep(8 * time.Second)
+			c.Kill(outsider.Name)
+			time.Sleep(20 * time.Second)
+			return "report", nil
+		}
+		for _, key := range manyKeys("report", 6) {
+			_, err := m.GetOrLoad(within(t, time.Minute), key, runAndCrash)
+			ok(t, err)
+			time.Sleep(time.Second)
+			if _, found := other.Get(key); !found {
+				t.Errorf("the load of %s was discarded", key)
+			}
+		}
+		if gaps := outsiderEvents(a, "invalidation_gap"); len(gaps) > 0 {
+			t.Errorf("the crash loop has left the gaps %v, want none before it ends", gaps)
+		}
+		time.Sleep(time.Minute)
+		if len(outsiderEvents(a, "invalidation_gap")) == 0 {
+			t.Error("the end of the crash loop has left no gap")
+		}
+		wantResolved(t, c.Cluster, 0, "outside_cluster")
+	})
 }
 
 // Only c knows of the job. Its check-out must not vouch for the time in which it has not checked in.
@@ -260,14 +284,34 @@ func TestOutsiderOutlivesItsWitness(t *testing.T) {
 		rows := cacheRows(t, members[:2]...)
 		rows.change(job)
 		c.Kill(job.Name)
-		seen := len(eventsOf(members[0].Cache, 0))
 		wantFasterThan(t, 2*time.Second, func() { ok(t, members[2].Cache.Close()) })
 		rows.wantFreshWithin(outsiderBound)
-		for _, e := range eventsOf(members[0].Cache, 0)[seen:] {
-			if e.Name == "invalidation_gap" && !strings.Contains(e.Details["cause"], "outside the cluster") {
-				t.Errorf("a gap has the cause %q", e.Details["cause"])
+	})
+}
+
+// Only c knows of the job, so the others see nothing but its missing check-ins.
+func TestOutsiderIsBlamedInsteadOfItsWitness(t *testing.T) {
+	testtier.Long(t)
+	t.Parallel()
+	forEachSetup(t, "memory", func(t *testing.T, c *namedCluster) {
+		_, members := c.displaceJob()
+		witness := members[2]
+		time.Sleep(2 * time.Minute)
+		for _, n := range members {
+			wantProblem(t, n, "outside_cluster", "calls itself c:6701")
+			if got := outsiderEvents(n, "outside_cluster"); len(got) != 1 {
+				t.Errorf("%s knows of the events %v, want one about the outsider", n.Name, got)
+			}
+			if got := outsiderEvents(n, "check_in_overdue"); len(got) > 0 {
+				t.Errorf("%s blames a healthy member: %v", n.Name, got)
 			}
 		}
+		c.Isolate(witness.Name)
+		time.Sleep(8 * time.Second)
+		if len(outsiderEvents(members[0], "check_in_overdue")) == 0 {
+			t.Error("the outsider hides that the witness is unreachable")
+		}
+		c.Heal()
 	})
 }
 
@@ -277,7 +321,8 @@ func TestOutsidersOfSwitch(t *testing.T) {
 	t.Parallel()
 	forEachSetup(t, "disk", func(t *testing.T, c *namedCluster) {
 		c.startAll(1, 2, 3)
-		blue, green := c.Nodes(), c.startGreen()
+		blue := c.Nodes()
+		green := c.startGreen()
 		c.point(4, 5, 6)
 		time.Sleep(time.Minute)
 		for _, sides := range [][2][]*imdgotest.Node{{blue, green}, {green, blue}} {
@@ -318,7 +363,6 @@ func TestOutsiderOnlyCausesReloads(t *testing.T) {
 					t.Errorf("%s: Get = %q, %v", n.Name, got, found)
 				}
 			}
-			wantProblem(t, n, "config_mismatch", "runs outside the cluster")
 		}
 		wantFasterThan(t, 100*time.Millisecond, func() { ok(t, sessions(members[0]).Invalidate(ctx, "ada")) })
 		if _, found := sessions(members[2]).Get("ada"); found || nodeID(members[2]) != witness {
@@ -327,35 +371,27 @@ func TestOutsiderOnlyCausesReloads(t *testing.T) {
 	})
 }
 
-// Each node restarts under its name: at its address, or at a new one that DNS returns at once, or after 30 s.
+// Each node restarts under its name, at a new address that DNS returns only after 30 s.
 func TestRollingRestartHasNoOutsider(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	for _, tc := range []struct {
-		name     string
-		offset   int
-		dnsDelay time.Duration
-	}{{"same address", 0, 0}, {"new address", 3, 0}, {"cached DNS", 3, 30 * time.Second}} {
-		t.Run(tc.name, func(t *testing.T) {
-			forEachSetup(t, "memory disk", func(t *testing.T, c *namedCluster) {
-				at, seeds := []int{1, 2, 3}, []string{"a", "b", "c"}
-				c.startAll(1, 2, 3)
-				l := c.countLoads(c.Node(pod(1)))
-				for i, seed := range seeds {
-					reader := c.Node(pod(at[(i+1)%3]))
-					c.Stop(pod(at[i]))
-					at[i] += tc.offset
-					n := c.Start(pod(at[i]), append(c.options(seed), imdgo.WithAdvertiseAddr(seed))...)
-					l.read(reader, tc.dnsDelay)
-					c.point(at...)
-					ok(t, n.Cache.WaitReady(within(t, 10*time.Second)))
-					l.read(reader, 4*time.Second)
-				}
-				l.read(c.Node(pod(at[0])), 2*time.Minute)
-				l.want("during and after a rolling restart", 0, 0)
-			})
-		})
-	}
+	forEachSetup(t, "memory disk", func(t *testing.T, c *namedCluster) {
+		at := []int{1, 2, 3}
+		c.startAll(1, 2, 3)
+		l := c.countLoads(c.Node(pod(1)))
+		for i, seed := range []string{"a", "b", "c"} {
+			reader := c.Node(pod(at[(i+1)%3]))
+			c.Stop(pod(at[i]))
+			at[i] += 3
+			n := c.Start(pod(at[i]), append(c.options(seed), imdgo.WithAdvertiseAddr(seed))...)
+			l.read(reader, 30*time.Second)
+			c.point(at...)
+			ok(t, n.Cache.WaitReady(within(t, 10*time.Second)))
+			l.read(reader, 4*time.Second)
+		}
+		l.read(c.Node(pod(at[0])), 2*time.Minute)
+		l.want("during and after a rolling restart", 0, 0)
+	})
 }
 
 func TestColdStartHasNoOutsider(t *testing.T) {

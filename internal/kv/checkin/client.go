@@ -62,7 +62,13 @@ type Node interface {
 	Time() (int64, bool)
 	// Outage returns a nonzero number while the metadata group has no reachable leader.
 	Outage() uint64
-	Outsiders(isClosing bool) (isRunning bool, gone uint64) // processes outside the cluster; see staleness.md
+	// CheckOutsiders reports whether a process runs outside the cluster, so that its invalidations do not arrive.
+	CheckOutsiders() bool
+	// GoneOutsiders returns how many such processes have gone without joining, as of the last CheckOutsiders. To a
+	// closing node, all have gone.
+	GoneOutsiders(isClosing bool) uint64
+	// ReportsOutsider reports whether a member has stopped checking in because of such a process.
+	ReportsOutsider(member string) bool
 	// PrepareCheckIn is called before the first check-in under an identity, and StartServing after it.
 	PrepareCheckIn(context.Context) error
 	StartServing(command.Process)
@@ -96,7 +102,8 @@ type Client struct {
 	attempted      bool       // a check-in may be in the log
 	cluster        uint64     // the cluster of the last check-in that succeeded
 	clusterChanges uint64     // the value of [Node.ClusterChanges] that has been reported
-	dropped        uint64     // the sum of [Queue.Dropped] and the gone outsiders that has been reported
+	dropped        uint64     // the value of [Queue.Dropped] that has been reported
+	goneOutsiders  uint64     // the value of [Node.GoneOutsiders] that has been reported
 }
 
 // NewClient returns a client that stops when closing is canceled. The caller must call Run.
@@ -171,8 +178,7 @@ func (c *Client) checkIn(ctx context.Context) error {
 	recorded, ok := c.node.Coverage().CheckInOf(claim.Origin)
 	isFirst := !c.hasCheckedInAs(claim.Process)
 	isRecorded := !isFirst && ok && recorded.Process == claim.Process && c.cluster == claim.Cluster
-	hasOutsider, _ := c.node.Outsiders(false) // its invalidations do not arrive, so this node vouches for none
-	if isRecorded && (hasOutsider || !isLaterInterval(claim.Through, recorded.Through)) {
+	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {
 		return nil
 	}
 	// Take the claim back to the oldest pending invalidation. It may then be no newer than the recorded one, and is not
@@ -180,6 +186,10 @@ func (c *Client) checkIn(ctx context.Context) error {
 	// as committed.
 	_, age := c.queue.Pending()
 	claim.Through = max(claim.Through-int64(age), 0)
+	hasOutsider := c.node.CheckOutsiders()
+	if hasOutsider { // its pending invalidations may have any age
+		claim.Through = 0
+	}
 	if isRecorded && !isLaterInterval(claim.Through, recorded.Through) {
 		return nil
 	}
@@ -240,6 +250,7 @@ func (c *Client) CheckOut(ctx context.Context) error {
 			return err
 		}
 		claim.Final = true
+		c.node.CheckOutsiders() // one that has just joined leaves no gap
 		return c.submitClaim(ctx, claim)
 	})
 }
@@ -264,14 +275,18 @@ func (c *Client) newClaim() (command.Claim, error) {
 	return claim, nil
 }
 
-// submitClaim submits a claim that no invalidation is missing. That is untrue if this process has dropped some, or has
-// made them in another cluster, so it first reports those losses as gaps.
+// submitClaim submits a claim that no invalidation is missing. That is untrue if this process has dropped some, has
+// made them in another cluster, or has seen an outsider go, so it first reports those losses as gaps.
 func (c *Client) submitClaim(ctx context.Context, claim command.Claim) error {
 	if err := c.reportLoss(ctx, command.ClusterChanged, c.node.ClusterChanges(), &c.clusterChanges); err != nil {
 		return err
 	}
-	_, outsiders := c.node.Outsiders(claim.Final)
-	if err := c.reportLoss(ctx, command.InvalidationsDropped, c.queue.Dropped()+outsiders, &c.dropped); err != nil {
+	if err := c.reportLoss(ctx, command.InvalidationsDropped, c.queue.Dropped(), &c.dropped); err != nil {
+		return err
+	}
+	// Outsiders have no reason of their own, because protocol version 1 rejects a log entry with an unknown one.
+	gone := c.node.GoneOutsiders(claim.Final)
+	if err := c.reportLoss(ctx, command.InvalidationsDropped, gone, &c.goneOutsiders); err != nil {
 		return err
 	}
 	return c.submit(ctx, func(dst []byte, timeout uint64) []byte { return command.AppendCheckIn(dst, timeout, claim) })

@@ -30,6 +30,46 @@ func TestCheckInStopsAtTheOldestPendingInvalidation(t *testing.T) {
 	})
 }
 
+func TestOutsiderStopsCheckIns(t *testing.T) {
+	for _, hasJoined := range []bool{false, true} {
+		run(t, func(t *testing.T, n *fakeNode, _ *Client) {
+			checkedIn := n.Coverage().Through
+			n.locked(func() { n.hasOutsider = true })
+			advance(time.Minute)
+			n.wantAge(n.Coverage().Through, time.Minute)
+			n.locked(func() {
+				n.hasOutsider = false
+				if !hasJoined {
+					n.goneOutsiders++
+				}
+			})
+			advance(time.Minute)
+			n.wantAge(n.Coverage().Through, 0)
+			gaps := n.Coverage().Gaps
+			if hasJoined && len(gaps) > 0 {
+				t.Errorf("an outsider that has joined leaves the gaps %+v, want none", gaps)
+			}
+			if !hasJoined && (len(gaps) != 1 || gaps[0].Start != checkedIn) {
+				t.Errorf("the gaps are %+v, want one from %d", gaps, checkedIn)
+			}
+		})
+	}
+}
+
+// A node that rejoins must check in to serve, but that check-in must not vouch for the outsider.
+func TestCheckInAfterRejoinClaimsNothingOfOutsider(t *testing.T) {
+	run(t, func(t *testing.T, n *fakeNode, c *Client) {
+		n.locked(func() { n.hasOutsider = true })
+		advance(time.Minute)
+		c.checkedIn.Store(&command.Process{Member: "previous", Origin: 1})
+		advance(tick)
+		if !c.HasCheckedIn() {
+			t.Error("the node has not checked in")
+		}
+		n.wantAge(n.Coverage().Through, time.Minute+tick)
+	})
+}
+
 // An invalidation that is made while the check-in is on its way may still be pending when that is applied.
 func TestDelayedCheckInClaimsOnlyUntilItWasSent(t *testing.T) {
 	run(t, func(t *testing.T, n *fakeNode, _ *Client) {

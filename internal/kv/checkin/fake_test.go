@@ -30,6 +30,9 @@ type fakeNode struct {
 	outage   uint64
 	delay    time.Duration // between the submission of an operation and its timestamp
 	oldestAt time.Time     // when the oldest pending invalidation was made; zero if there is none
+
+	hasOutsider   bool
+	goneOutsiders uint64
 }
 
 // run calls test in virtual time, with a running client that has checked in.
@@ -91,7 +94,10 @@ func (n *fakeNode) Time() (int64, bool)      { return int64(time.Since(n.start))
 func (n *fakeNode) Outage() uint64           { return read(n, &n.outage) }
 func (n *fakeNode) Dropped() uint64          { return read(n, &n.dropped) }
 
-func (n *fakeNode) Outsiders(bool) (bool, uint64)        { return false, 0 }
+func (n *fakeNode) CheckOutsiders() bool        { return read(n, &n.hasOutsider) }
+func (n *fakeNode) GoneOutsiders(bool) uint64   { return read(n, &n.goneOutsiders) }
+func (n *fakeNode) ReportsOutsider(string) bool { return read(n, &n.hasOutsider) }
+
 func (n *fakeNode) IsPredecessor(command.Process) bool   { return false }
 func (n *fakeNode) PrepareCheckIn(context.Context) error { return nil }
 func (n *fakeNode) StartServing(command.Process)         {}

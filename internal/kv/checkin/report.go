@@ -37,7 +37,7 @@ var explanations = map[command.Loss]struct{ cause, remedy string }{
 	command.ClusterChanged: {"the cluster was recovered or replaced, or has merged with another",
 		"see the events cluster_recovered and rejoin_started"},
 	command.InvalidationsDropped: {"a process ran outside the cluster, or the member's invalidations were rejected",
-		"see that member's events config_mismatch and invalidations_dropped"},
+		"see that member's events outside_cluster and invalidations_dropped"},
 }
 
 // Gaps returns the number of gaps that the reporter has seen. It may be called concurrently with Report.
@@ -90,6 +90,9 @@ func (r *Reporter) reportStalls(checkIns []fsm.CheckIn, now int64) {
 		if now-in.Through < grace {
 			continue
 		}
+		if r.Node.ReportsOutsider(in.Member) { // the member is healthy, and its own event names the cause
+			continue
+		}
 		if r.overdue == nil {
 			r.overdue = make(map[command.Process]int)
 		}
@@ -97,8 +100,8 @@ func (r *Reporter) reportStalls(checkIns []fsm.CheckIn, now int64) {
 		if r.overdue[in.Process] == stallTicks {
 			r.Log.Warn("member has not confirmed its invalidations, so GetOrLoad reloads each entry once a minute",
 				"event", "check_in_overdue", "member", in.Member,
-				"age", time.Duration(now-in.Through).Round(time.Second), "remedy",
-				"stop any outside process that config_mismatch names, or else restart, reconnect or remove the member")
+				"age", time.Duration(now-in.Through).Round(time.Second),
+				"remedy", "restart or reconnect the member; if it is permanently gone, remove it from the cluster")
 		}
 	}
 }

@@ -51,7 +51,9 @@ type Config struct {
 	// OnDuplicateAddress, if not nil, is called when another process connects and advertises this node's
 	// address.
 	OnDuplicateAddress func()
-	OnContact          func(transport.NodeID) // if not nil, is called for duplicates, and for requests to dial back
+	// OnContact, if not nil, is called when a process connects that cannot send a request, because it advertises this
+	// node's address, or must wait to be dialed back.
+	OnContact func(Sender)
 	// MaxMemory bounds the total size in bytes of the requests being received or handled.
 	MaxMemory int64
 	// Fail is called after a panic, and must stop the node.
@@ -67,7 +69,6 @@ type Pool struct {
 	memory      atomic.Int64          // bytes charged for inbound requests and unwritten responses
 	lastConnSeq atomic.Uint64         // the last connection sequence number assigned
 	dialBackErr atomic.Pointer[error] // see DialBackError
-	duplicate   atomic.Uint64         // the last incarnation that has advertised this node's address
 
 	workers workers
 	tasks   panics.Group // handlers, readers and dialers; closed when Close is called
@@ -214,16 +215,16 @@ func (p *Pool) Identify(ctx context.Context, addr string) (transport.Incarnation
 	return remote, nc.Close()
 }
 
-// NameAt dials addr on a dedicated connection, and returns the name (see Config.Addr) of the node that
-// responds. If that node's incarnation is not want, the error is [ErrWrongIncarnation].
-func (p *Pool) NameAt(ctx context.Context, addr string, want transport.Incarnation) (string, error) {
+// NodeAt dials addr on a dedicated connection, and returns the node that responds. If that node's incarnation is not
+// want, the error is [ErrWrongIncarnation].
+func (p *Pool) NodeAt(ctx context.Context, addr string, want transport.Incarnation) (Sender, error) {
 	nc, remote, err := p.cfg.Dial(ctx, addr, false)
 	if err != nil {
-		return "", fmt.Errorf("%w: %w", ErrUnreachable, err)
+		return Sender{}, fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	defer nc.Close()
 	if remote != want {
-		return "", ErrWrongIncarnation
+		return Sender{}, ErrWrongIncarnation
 	}
 	defer panics.AfterDone(p.cfg.Fail, ctx, func() { _ = nc.Close() })()
 	other, err := exchangeHellos(nc, p.hello(0, 0))
@@ -233,7 +234,7 @@ func (p *Pool) NameAt(ctx context.Context, addr string, want transport.Incarnati
 	if err == nil {
 		p.recordSighting(nc, other.addr, remote, false)
 	}
-	return other.addr, err
+	return Sender{other.addr, remote, other.origin}, err
 }
 
 // Close closes all connections, after a short grace period for unwritten responses. Outstanding requests
@@ -449,10 +450,13 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 		_, err = nc.Write(p.hello(0, 0).appendTo(nil))
 	}
 	addr := other.addr
+	from := Sender{addr, remote, other.origin}
 	isDuplicate := err == nil && addr == p.cfg.Addr && remote != p.cfg.Self
 	if isDuplicate && p.cfg.OnDuplicateAddress != nil {
-		p.duplicate.Store(uint64(remote))
 		p.cfg.OnDuplicateAddress()
+	}
+	if isDuplicate {
+		p.reportContact(from)
 	}
 	if err != nil || addr == p.cfg.Addr {
 		p.cfg.Log.Debug("inbound RPC handshake failed", "from", nc.RemoteAddr(), "addr", addr, "error", err)
@@ -462,18 +466,25 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 	pr := p.acquirePeer(addr)
 	defer p.releasePeer(pr)
 	if p.isDialer(addr) {
-		if c, _ := pr.connection(); p.cfg.OnContact != nil && (c == nil || c.remote.Incarnation != remote) {
-			p.cfg.OnContact(transport.NewNodeID(addr, remote))
+		c, _ := pr.connection()
+		if c == nil || c.remote != from {
+			p.reportContact(from)
 		}
-		pr.redial(Sender{addr, remote, other.origin}, other.prevConnSeq)
+		pr.redial(from, other.prevConnSeq)
 		return
 	}
 	if other.connSeq == 0 {
 		return // the dialer only wanted this node's name
 	}
-	if c := pr.attach(nc, Sender{addr, remote, other.origin}, other.connSeq); c != nil {
+	if c := pr.attach(nc, from, other.connSeq); c != nil {
 		p.recordSighting(nc, addr, remote, true)
 		p.read(c)
+	}
+}
+
+func (p *Pool) reportContact(from Sender) {
+	if p.cfg.OnContact != nil {
+		p.cfg.OnContact(from)
 	}
 }
 

@@ -116,9 +116,6 @@ func readFrame(r io.Reader) (header, []byte, error) {
 // mayBlock true, and may respond after it has returned.
 func (p *Pool) ServeTransfer(nc net.Conn, remote transport.Incarnation) {
 	defer nc.Close()
-	if p.cfg.OnContact != nil && uint64(remote) == p.duplicate.Load() { // a duplicate calls Identify every second
-		p.cfg.OnContact(transport.NewNodeID(p.cfg.Addr, remote))
-	}
 	defer panics.AfterDone(p.cfg.Fail, p.ctx, func() { _ = nc.Close() })()
 	r := bufio.NewReaderSize(&progressReader{Conn: nc, timeLeft: stallTimeout}, transferBufferSize)
 	other, err := p.acceptHello(nc, r)
