@@ -26,12 +26,20 @@ var errAlias = errors.New("dialed address differs from the peer's advertised add
 // DialAdvice lists the reasons why a running node cannot be dialed in time. A timeout does not tell them apart.
 const DialAdvice = "if this persists, a node is overloaded, the port is blocked, or the address needs WithAdvertiseAddr"
 
-// dial opens the connection to pr, or prompts pr to dial back. It dials the name of pr, or else its [sighting].
-func (p *Pool) dial(pr *peer, atSighting bool) error {
+// A route is a way to reach a peer.
+type route uint8
+
+const (
+	byName     route = iota // at whichever address its name resolves to
+	bySighting              // at its last IP address; see [sighting]
+)
+
+// dial opens the connection to pr, or prompts pr to dial back.
+func (p *Pool) dial(pr *peer, via route) error {
 	ctx, cancel := context.WithTimeout(p.ctx, helloTimeout)
 	defer cancel()
 	dial := p.cfg.Dial
-	if atSighting {
+	if via == bySighting {
 		dial = p.dialSighting
 	}
 	nc, remote, err := dial(ctx, pr.addr, false)
@@ -40,11 +48,13 @@ func (p *Pool) dial(pr *peer, atSighting bool) error {
 		return fmt.Errorf("%w: %w", ErrUnreachable, err)
 	}
 	connSeq := uint64(0)
-	if atSighting || !p.isAlias(pr) {
+	if via == bySighting || !p.isAlias(pr) {
 		connSeq = p.lastConnSeq.Add(1)
 	}
 	current, prevConnSeq := pr.connection()
-	if current != nil || connSeq == 0 { // neither a peer that has reconnected nor another node must close a connection
+	// The hello must not close a working connection: the peer may have reconnected during the dial, and an alias leads
+	// to another node, whose connections have other numbers.
+	if current != nil || connSeq == 0 {
 		prevConnSeq = 0
 	}
 	stop := panics.AfterDone(p.cfg.Fail, ctx, func() { _ = nc.Close() })
@@ -60,9 +70,9 @@ func (p *Pool) dial(pr *peer, atSighting bool) error {
 	if err != nil || !isShared {
 		_ = nc.Close()
 	}
-	if err == nil && !atSighting {
+	if err == nil && via == byName {
 		p.setAlias(pr, addr != pr.addr)
-		p.recordSighting(nc, addr, remote, false)
+		p.recordDialed(nc, addr, remote)
 	}
 	switch {
 	case err != nil:
@@ -86,7 +96,7 @@ func (p *Pool) dial(pr *peer, atSighting bool) error {
 		}
 		return errAlias
 	case p.isDialer(addr) && connSeq == 0:
-		return p.dial(pr, false)
+		return p.dial(pr, byName)
 	case p.isDialer(addr):
 		c := pr.attach(nc, Sender{addr, remote, other.origin}, connSeq)
 		started := false
@@ -97,7 +107,7 @@ func (p *Pool) dial(pr *peer, atSighting bool) error {
 			_ = nc.Close()
 		}
 		return nil
-	case atSighting: // only dialLoop may wait, because a connection wakes one goroutine
+	case via == bySighting: // only dialLoop may wait, because a connection wakes one goroutine
 		return nil
 	}
 	select {

@@ -102,7 +102,7 @@ type peer struct {
 	queues        map[topic]*orderedQueue // inbound stream requests waiting to be handled
 
 	attached  chan struct{} // signaled when a new connection is attached
-	isSeeking atomic.Bool   // see seek
+	isSeeking atomic.Bool   // a goroutine is dialing the peer's sighting
 }
 
 func newPeer(pool *Pool, addr string) *peer {
@@ -265,7 +265,7 @@ func (pr *peer) dialLoop() {
 		if failures := pr.failureCount(); failures > 1 {
 			wait.Sleep(pr.pool.ctx, min(minRedialBackoff<<min(failures, 10), maxRedialBackoff))
 		}
-		err := pr.pool.dial(pr, false)
+		err := pr.pool.dial(pr, byName)
 		if err != nil {
 			pr.seek()
 			pr.fail(err, func(req *Request) bool { return req.stream == nil })

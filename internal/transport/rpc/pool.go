@@ -232,7 +232,7 @@ func (p *Pool) NodeAt(ctx context.Context, addr string, want transport.Incarnati
 		err = p.verify(nc, other.addr)
 	}
 	if err == nil {
-		p.recordSighting(nc, other.addr, remote, false)
+		p.recordDialed(nc, other.addr, remote)
 	}
 	return Sender{other.addr, remote, other.origin}, err
 }
@@ -341,8 +341,9 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 	if other.connSeq == 0 {
 		return // the dialer only wanted this node's name
 	}
-	if c := pr.attach(nc, from, other.connSeq); c != nil {
-		p.recordSighting(nc, addr, remote, true)
+	c := pr.attach(nc, from, other.connSeq)
+	if c != nil {
+		p.recordAccepted(nc, addr, remote)
 		p.read(c)
 	}
 }

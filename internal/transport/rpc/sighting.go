@@ -3,6 +3,8 @@ package rpc
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"time"
@@ -10,43 +12,65 @@ import (
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
-// maxSightings bounds the sightings of a pool, because host names may come and go.
-const maxSightings = 256
+// Suppose that b and c have taken each other's names from stale DNS records, and that those are then corrected. Each
+// name now leads to the wrong node. Once the connections broke, nobody could reach b or c, although both are running.
+//
+// A running node keeps its IP address, so the others remember that, and dial it if the name fails. They need not know
+// whether the name is wrong or its record. They always try the name first, so it still belongs to the process that it
+// resolves to.
+
+const (
+	// maxSightings is the number of sightings beyond which a pool forgets the nodes that it no longer talks to.
+	maxSightings = 256
+	// transferDialTimeout bounds a dial, because after a network partition TCP may wait a minute before it retries. It
+	// is generous, because a slow node must still be able to transfer its replicas to other nodes.
+	transferDialTimeout = 4 * helloTimeout
+)
 
 var errNotSighted = errors.New("node is not at its last IP address")
 
 // A sighting is the IP address at which a node with a host name has last responded, or from which it has connected.
-//
-// A running node keeps its IP address, but its name can stop leading to it: either the record is wrong, or the node
-// has taken the name from a stale one. Nobody can tell which, and it does not matter if the others dial the sighting.
-// They always try the name first, so a name still belongs to the process that it resolves to.
 type sighting struct {
 	addr        string
 	incarnation transport.Incarnation
 	failedAt    time.Time // of the first dial that has failed since the last success
 }
 
-// recordSighting records that nc leads to the given node.
-func (p *Pool) recordSighting(nc net.Conn, name string, remote transport.Incarnation, isInbound bool) {
-	addr := nc.RemoteAddr().String()
-	if isInbound {
-		host, _, _ := net.SplitHostPort(addr)
-		_, port, _ := net.SplitHostPort(name)
-		addr = net.JoinHostPort(host, port)
-	}
-	if _, err := netip.ParseAddrPort(name); err == nil || addr == name || p.cfg.DialAt == nil {
-		return
+// recordDialed records that a dial has reached the named node on nc.
+func (p *Pool) recordDialed(nc net.Conn, name string, remote transport.Incarnation) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.setSightingLocked(name, sighting{addr: nc.RemoteAddr().String(), incarnation: remote})
+}
+
+// recordAccepted records that the named node has opened nc. The source of nc may be a proxy or another interface, so it
+// does not replace a known address of that incarnation.
+func (p *Pool) recordAccepted(nc net.Conn, name string, remote transport.Incarnation) {
+	host, _, hostErr := net.SplitHostPort(nc.RemoteAddr().String())
+	_, port, portErr := net.SplitHostPort(name)
+	if hostErr != nil || portErr != nil {
+		return // the network is not TCP
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	old, isKnown := p.sightings[name]
-	if !isKnown && len(p.sightings) >= maxSightings {
-		clear(p.sightings)
+	addr := net.JoinHostPort(host, port)
+	if known := p.sightings[name]; known.incarnation == remote {
+		addr = known.addr
 	}
-	if isInbound && old.incarnation == remote { // the source may be a proxy, or another interface
-		addr = old.addr
+	p.setSightingLocked(name, sighting{addr: addr, incarnation: remote})
+}
+
+// setSightingLocked records s, unless dialing it would be the same as dialing name. p.mu must be held.
+func (p *Pool) setSightingLocked(name string, s sighting) {
+	_, err := netip.ParseAddrPort(name)
+	isHostName := err != nil
+	if !isHostName || s.addr == name || p.cfg.DialAt == nil {
+		return
 	}
-	p.sightings[name] = sighting{addr: addr, incarnation: remote}
+	if len(p.sightings) >= maxSightings {
+		maps.DeleteFunc(p.sightings, func(other string, _ sighting) bool { return p.peers[other] == nil })
+	}
+	p.sightings[name] = s
 }
 
 func (p *Pool) sighting(name string) (s sighting, ok bool) {
@@ -56,62 +80,76 @@ func (p *Pool) sighting(name string) (s sighting, ok bool) {
 	return s, ok
 }
 
-// dialSighting is like Config.Dial, but connects only to the incarnation that was last sighted. It forgets an address
-// that has passed to another node, or has been failing for [peerTTL].
+// dialSighting is like Config.Dial, but connects only to the incarnation that was last sighted.
 func (p *Pool) dialSighting(ctx context.Context, name string, transfer bool) (net.Conn, transport.Incarnation, error) {
 	s, ok := p.sighting(name)
 	if !ok {
 		return nil, 0, errNotSighted
 	}
 	nc, remote, err := p.cfg.DialAt(ctx, name, s.addr, transfer)
-	if err == nil && remote == s.incarnation {
-		p.recordSighting(nc, name, remote, false)
-		return nc, remote, nil
+	if err != nil {
+		p.recordMiss(name, s, transport.IsMismatch(err))
+		return nil, 0, fmt.Errorf("%w: %w", errNotSighted, err)
 	}
-	if err == nil {
+	if remote != s.incarnation {
 		_ = nc.Close()
+		p.recordMiss(name, s, true)
+		return nil, 0, errNotSighted
 	}
+	p.recordDialed(nc, name, remote)
+	return nc, remote, nil
+}
+
+// recordMiss records that a dial of s has failed. It forgets an address that another process has taken, or that has
+// been failing for [peerTTL].
+func (p *Pool) recordMiss(name string, s sighting, isTaken bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch {
-	case p.sightings[name] != s:
-	case err == nil, transport.IsMismatch(err), !s.failedAt.IsZero() && time.Since(s.failedAt) > peerTTL:
-		delete(p.sightings, name)
-	case s.failedAt.IsZero():
+	if p.sightings[name] != s { // it has changed during the dial
+		return
+	}
+	if s.failedAt.IsZero() {
 		s.failedAt = time.Now()
-		p.sightings[name] = s
 	}
-	return nil, 0, errNotSighted
+	if isTaken || time.Since(s.failedAt) > peerTTL {
+		delete(p.sightings, name)
+		return
+	}
+	p.sightings[name] = s
 }
 
-// seek dials the sighting of pr in the background, after its name has failed. A failure there is no evidence of
-// anything, and must not delay the next dial of the name.
+// seek dials the sighting of pr, after its name has failed. It does so in the background, because a silent address must
+// not delay the next dial of the name.
 func (pr *peer) seek() {
-	if _, ok := pr.pool.sighting(pr.addr); ok && pr.isSeeking.CompareAndSwap(false, true) {
-		pr.pool.startFor(pr, func() {
-			defer pr.isSeeking.Store(false)
-			_ = pr.pool.dial(pr, true)
-		})
+	if _, ok := pr.pool.sighting(pr.addr); !ok {
+		return
 	}
+	wasSeeking := pr.isSeeking.Swap(true)
+	if wasSeeking {
+		return
+	}
+	pr.pool.startFor(pr, func() {
+		defer pr.isSeeking.Store(false)
+		_ = pr.pool.dial(pr, bySighting) // callers get the error of the name, which is the one to fix
+	})
 }
-
-// transferDialTimeout bounds a dial, because after a network partition TCP may wait a minute before it retries. It is
-// generous, because a slow node must still be able to transfer its replicas to other nodes.
-const transferDialTimeout = 4 * helloTimeout
 
 // dialTransfer opens a connection for a transfer. It returns the result of dialing name, unless that misses the
-// incarnation want, and its sighting does not.
+// incarnation want, and the sighting of name does not.
 func (p *Pool) dialTransfer(ctx context.Context, name string,
 	want transport.Incarnation) (net.Conn, transport.Incarnation, error) {
 	nameCtx, cancel := context.WithTimeout(ctx, transferDialTimeout)
 	defer cancel()
 	nc, remote, err := p.cfg.Dial(nameCtx, name, true)
-	if s, _ := p.sighting(name); want == 0 || s.incarnation != want || (err == nil && remote == want) {
+	if err == nil && remote == want {
+		return nc, remote, nil
+	}
+	if s, ok := p.sighting(name); !ok || s.incarnation != want {
 		return nc, remote, err
 	}
-	ctx, cancel = context.WithTimeout(ctx, transferDialTimeout) // the name may have used up its time
+	sightingCtx, cancel := context.WithTimeout(ctx, transferDialTimeout) // the name may have used up its time
 	defer cancel()
-	sighted, found, sightingErr := p.dialSighting(ctx, name, true)
+	sighted, found, sightingErr := p.dialSighting(sightingCtx, name, true)
 	if sightingErr != nil {
 		return nc, remote, err
 	}

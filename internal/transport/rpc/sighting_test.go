@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"sync/atomic"
@@ -70,6 +71,24 @@ func TestSightingReachesNode(t *testing.T) {
 		}
 		if _, err := a.Identify(t.Context(), "b:1"); err == nil {
 			t.Error("Identify() = nil, but a sighting must not prove where a name leads")
+		}
+	})
+}
+
+// Pods with host names come and go around a member that stays.
+func TestSightingOfPeerOutlastsOthers(t *testing.T) {
+	inBubble(t, func(t *testing.T, n *network) {
+		a, _, _ := sight(t, n, noSuchHost)
+		for i := range 2 * maxSightings {
+			a.recordDialed(addressedConn{}, fmt.Sprintf("pod%d:1", i), 1)
+		}
+		if got := len(a.sightings); got > maxSightings {
+			t.Errorf("the pool holds %d sightings, want at most %d", got, maxSightings)
+		}
+		n.breakAll()
+		synctest.Wait()
+		if err := a.Ping(t.Context(), "b:1"); err != nil {
+			t.Errorf("Ping() = %v, want nil", err)
 		}
 	})
 }
