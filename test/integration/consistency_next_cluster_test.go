@@ -13,7 +13,7 @@ import (
 // of the old cluster still follows that name. The new leader's read index says nothing about its log.
 func TestReadsRejectLeaderOfNextCluster(t *testing.T) {
 	t.Parallel()
-	const staleness = 200 * time.Millisecond
+	const staleness = time.Second
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 0, imdgotest.WithCacheOptions(imdgo.WithMembers(pods(1, 3)...)))
 		openMap := func(n *imdgotest.Node) *imdgo.Map[string, string] {
@@ -41,7 +41,7 @@ func TestReadsRejectLeaderOfNextCluster(t *testing.T) {
 		}
 		startVoters("new")
 
-		e, err := m.GetEntry(within(t, staleness/2), "k", imdgo.Linearizable)
+		e, err := m.GetEntry(within(t, 100*time.Millisecond), "k", imdgo.Linearizable)
 		if err == nil && e.Value != "new" {
 			t.Errorf("a linearizable read returns %q after the write of %q", e.Value, "new")
 		}

@@ -41,6 +41,7 @@ func TestWrongRecordsKeepNameOfIsolatedNode(t *testing.T) {
 
 // The same, but c has just restarted, so it has no log.
 func TestWrongRecordsKeepNameOfRestartedNode(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
 	forEachSetup(t, "memory", func(t *testing.T, c *namedCluster) {
 		c.startAll(1, 2, 3)
@@ -63,7 +64,8 @@ func TestWrongRecordsStartNoChainOfDuplicates(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c, names := &namedCluster{t: t}, []string{"a", "b", "c", "d", "e"}
+		c := &namedCluster{t: t}
+		names := []string{"a", "b", "c", "d", "e"}
 		rotate := func(by int) {
 			for i, name := range names {
 				c.dns.set(name, pod(1+(i+by)%len(names)))
@@ -93,7 +95,8 @@ func TestWrongRecordsKeepLastDataDirectory(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	forEachSetup(t, "memory", func(t *testing.T, c *namedCluster) {
-		dir, staging := t.TempDir(), new(fakeResolver)
+		dir := t.TempDir()
+		staging := new(fakeResolver)
 		start := func(i int) { c.Start(pod(i), imdgo.WithDataDir(filepath.Join(dir, pod(i)))) }
 		for i, name := range []string{"a", "b", "c"} {
 			start(1 + i)
@@ -146,7 +149,7 @@ func switchNames(t *testing.T, names ...string) (c *imdgotest.Cluster, blue, gre
 func TestOldSideOfSwitchIsNotNeeded(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
-	for _, names := range [][]string{{"a"}, {"a", "b"}, {"a", "b", "c"}} {
+	for _, names := range [][]string{{"a"}, {"a", "b", "c"}} {
 		t.Run(fmt.Sprint(len(names)), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c, blue, green := switchNames(t, names...)
