@@ -15,9 +15,6 @@ import (
 	"github.com/inelpandzic/imdgo/test/system/chaos/workload"
 )
 
-// handovers is the value of the -faults flag that selects only histories of handovers.
-const handovers = "handovers"
-
 // runHistory runs a history in fake time.
 func runHistory(t *testing.T, seed uint64, o options) (r report) {
 	//nolint:staticcheck // SA1019: Raft draws its timeouts from this source, and a seed should repeat the run
@@ -32,25 +29,25 @@ func runHistory(t *testing.T, seed uint64, o options) (r report) {
 		Seed:      seed,
 		Only:      o.events,
 		Workloads: historyWorkloads(seed, o),
-		Handovers: o.faults == handovers,
+		Script:    o.faults,
 		Dir:       dir,
 		Log:       slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}),
 	}
 	var h histories.Result
 	var check func(*histories.Result)
 	synctest.Test(t, func(*testing.T) { h, check = histories.Run(cfg) })
-	if h.Violation == nil {
-		check(&h)
-	}
+	check(&h)
 	r = report{
-		Seed:      seed,
-		Calls:     h.Calls,
-		Faults:    h.Kinds,
-		Events:    h.Events,
-		Unchecked: h.Unchecked,
-		Judged:    h.Judged,
-		Violation: h.Violation,
-		Trace:     h.Trace,
+		Seed:        seed,
+		Calls:       h.Calls,
+		Faults:      h.Kinds,
+		Events:      h.Events,
+		Partitioned: h.Partitioned,
+		Unchecked:   h.Unchecked,
+		Judged:      h.Judged,
+		Violation:   h.Violation,
+		Known:       h.Known,
+		Trace:       h.Trace,
 	}
 	if r.Violation != nil {
 		r.NodeLog = log.Bytes()
@@ -78,7 +75,7 @@ func shrinkHistory(ctx context.Context, program string, o options, v failedRun) 
 			o.events = slices.Delete(slices.Clone(v.Events), first, min(first+size, len(v.Events)))
 			shorter := false
 			runWorker(ctx, program, o, v.Seed, 1, func(r report) {
-				if r.Violation != nil && strings.HasPrefix(r.Violation.Text, kind) {
+				if r.Violation != nil && r.Known == v.Known && strings.HasPrefix(r.Violation.Text, kind) {
 					v = failedRun{o.reproCommand(v.Seed), r}
 					shorter = true
 				}

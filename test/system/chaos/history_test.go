@@ -6,10 +6,10 @@ import (
 )
 
 // This test runs a few histories, so that a plain go test covers the kinds of events that only high seeds have.
-func TestHistoriesOfListedHostsAndHotfixes(t *testing.T) {
+func TestHistoriesOfHighSeeds(t *testing.T) {
 	o := options{place: history, workloads: allWorkloads}
 	counts := map[string]int{}
-	for _, seed := range []uint64{60_007, 60_011, 60_026, 60_037, 60_071} {
+	for _, seed := range []uint64{60_007, 60_011, 60_026, 60_037, 60_071, 320_002, 320_005} {
 		r := runHistory(t, seed, o)
 		if r.Violation != nil {
 			t.Errorf("%s\n%s\nto reproduce: %s", r.Violation.Text, strings.Join(r.Violation.Calls, "\n"),
@@ -20,7 +20,7 @@ func TestHistoriesOfListedHostsAndHotfixes(t *testing.T) {
 		}
 	}
 	for _, kind := range []string{"host stays down", "fewest hosts start", "host is cut off",
-		"hotfix replaces crashed pods"} {
+		"hotfix replaces crashed pods", "partition is cut off", "process stays outside"} {
 		if counts[kind] == 0 {
 			t.Errorf("no history has an event of the kind %q: choose other seeds", kind)
 		}

@@ -97,6 +97,10 @@ func (p *plan) chooseWorkloads(r *rand.Rand, workloads []string) {
 	p.Workloads = others[:min(len(others), 1+r.IntN(4))]
 }
 
+// firstWatchedOutage is the first seed whose run can have an outage that watchers must notice. Lower seeds keep their
+// plans.
+const firstWatchedOutage = 320_000
+
 // capabilities returns the capabilities that depend on the workloads. The workloads "locks" and "idle" verify
 // expiry times, so they cannot tolerate the slow links of a gray failure.
 func (p plan) capabilities() (caps faults.Capability) {
@@ -105,6 +109,9 @@ func (p plan) capabilities() (caps faults.Capability) {
 	}
 	if !slices.ContainsFunc(p.Workloads, func(name string) bool { return !workload.Commits(name) }) {
 		caps |= faults.LongOutages
+	}
+	if p.Seed >= firstWatchedOutage && slices.Equal(p.Workloads, []string{"watches"}) {
+		caps |= faults.Watchers
 	}
 	if slices.Contains(p.Workloads, "locks") || slices.Contains(p.Workloads, "idle") {
 		return caps
@@ -120,17 +127,19 @@ func (p plan) capabilities() (caps faults.Capability) {
 
 // report is the result of a run.
 type report struct {
-	Seed      uint64
-	Calls     int64
-	Faults    map[string]int // number of injected faults, by name
-	Unchecked int            // number of keys whose linearizability check timed out
-	Judged    map[string]int // see workload.Run.Judged
-	Limits    []string       // faults that the system does not permit
-	Violation *workload.Violation
-	Trace     []uint64 // see workload.Run.Trace
-	Events    []int    // the numbers of a history's events
-	Log       []string // a line for each injected fault; only set if there is a violation
-	NodeLog   []byte   // the logs of all nodes, if there is a violation
+	Seed        uint64
+	Calls       int64
+	Faults      map[string]int // number of injected faults, by name
+	Unchecked   int            // number of keys whose linearizability check timed out
+	Judged      map[string]int // see workload.Run.Judged
+	Limits      []string       // faults that the system does not permit
+	Violation   *workload.Violation
+	Known       string   // the known fault that Violation is, if any; see histories/known.go
+	Trace       []uint64 // see workload.Run.Trace
+	Partitioned bool     // a history has used partitioned maps
+	Events      []int    // the numbers of a history's events
+	Log         []string // a line for each injected fault; only set if there is a violation
+	NodeLog     []byte   // the logs of all nodes, if there is a violation
 }
 
 // maxRecovery is how long the nodes may take to be ready after the last fault.

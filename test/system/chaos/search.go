@@ -31,8 +31,10 @@ var runTimeout = map[string]time.Duration{
 type totals struct {
 	Runs, Calls int64
 	Unchecked   int64 // number of keys whose linearizability check timed out
+	Partitioned int64 // number of histories with partitioned maps
 	Faults      map[string]int64
 	Violations  []failedRun
+	Known       []failedRun    // with -known: the violations that are known faults, which Violations then omits
 	judged      map[string]int // see workload.Run.Judged
 	lastSeed    uint64         // the largest seed that was run
 	limits      []string       // faults that the system does not permit
@@ -43,6 +45,36 @@ func (t *totals) faultCount() (n int64) {
 		n += c
 	}
 	return n
+}
+
+// add adds the report of a run.
+func (t *totals) add(r report, o options) {
+	t.Runs++
+	t.lastSeed = max(t.lastSeed, r.Seed)
+	t.Calls += r.Calls
+	t.Unchecked += int64(r.Unchecked)
+	t.limits = r.Limits
+	if r.Partitioned {
+		t.Partitioned++
+	}
+	for name, n := range r.Faults {
+		t.Faults[name] += int64(n)
+	}
+	for verdict, n := range r.Judged {
+		t.judged[verdict] += n
+	}
+	if r.Violation == nil {
+		return
+	}
+	v := failedRun{o.reproCommand(r.Seed), r}
+	if err := v.write(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+	}
+	if o.known && r.Known != "" {
+		t.Known = append(t.Known, v)
+	} else {
+		t.Violations = append(t.Violations, v)
+	}
 }
 
 // failedRun is the report of a violation, with the command that reproduces it.
@@ -101,24 +133,7 @@ func search(ctx context.Context, program string, o options, maxViolations int, o
 		if len(t.Violations) >= maxViolations {
 			return
 		}
-		t.Runs++
-		t.lastSeed = max(t.lastSeed, r.Seed)
-		t.Calls += r.Calls
-		t.Unchecked += int64(r.Unchecked)
-		t.limits = r.Limits
-		for name, n := range r.Faults {
-			t.Faults[name] += int64(n)
-		}
-		for verdict, n := range r.Judged {
-			t.judged[verdict] += n
-		}
-		if r.Violation != nil {
-			v := failedRun{o.reproCommand(r.Seed), r}
-			t.Violations = append(t.Violations, v)
-			if err := v.write(); err != nil {
-				fmt.Fprintln(os.Stderr, err)
-			}
-		}
+		t.add(r, o)
 		onProgress(t)
 		if len(t.Violations) >= maxViolations {
 			cancel()

@@ -27,8 +27,8 @@ const (
 	firstHandover = 70_008
 	handoverEvery = 10
 
-	handoverPartitions = 8
-	initialEntries     = 100
+	fewPartitions  = 8 // more would cost CPU time
+	initialEntries = 100
 )
 
 func isHandover(seed uint64) bool {
@@ -73,6 +73,7 @@ func (p *planner) runHandovers(cfg Config) (r Result) {
 	h.stopAll(h.nodes)
 	p.close()
 	r.Timeline = p.timeline
+	r.Partitioned = true
 	r.Calls = int64(len(h.acknowledged))
 	if text := p.failure.Load(); text != nil {
 		r.Violation = &workload.Violation{Text: *text, Calls: r.Timeline}
@@ -87,7 +88,7 @@ func (p *planner) generateHandovers() *handovers {
 	replicas := oneOf(p, 1, 2, 2, 2, 3)
 	s := &service{name: "shop", namespace: "production", firstName: 'a', discovery: byName, durable: true,
 		maxVoters: 5, deadTimeout: time.Hour,
-		options: []imdgo.Option{imdgo.WithReplicationFactor(replicas), imdgo.WithPartitionCount(handoverPartitions)}}
+		options: []imdgo.Option{imdgo.WithReplicationFactor(replicas), imdgo.WithPartitionCount(fewPartitions)}}
 	p.addService(s)
 	p.latency = oneOf(p, 2*ms, 8*ms)
 	h := &handovers{service: s, pace: oneOf(p, 10*ms, 60*ms, 300*ms, 1500*ms),
@@ -178,9 +179,9 @@ func (h *handovers) checkDisks() {
 			}
 		}
 	}
-	if len(found) < handoverPartitions {
+	if len(found) < fewPartitions {
 		h.fail("partition on no disk: after %.3f s, only %d of %d have files", time.Since(h.world.start).Seconds(),
-			len(found), handoverPartitions)
+			len(found), fewPartitions)
 	}
 }
 
@@ -294,8 +295,9 @@ func (h *handovers) set(ctx context.Context, n *node, key int) error {
 	return err
 }
 
-func (h *handovers) awaitAllReady() error {
-	for _, n := range h.nodes {
+// awaitAllReady waits until all running nodes are ready.
+func (s *service) awaitAllReady() error {
+	for _, n := range s.nodes {
 		if n.process() == nil {
 			continue
 		}

@@ -14,6 +14,9 @@ var stepEvents = []string{"cluster_bootstrapped", "leader_elected", "member_join
 	"member_replaced",
 	"cluster_recovered", "rejoin_started", "member_promoted", "member_demoted"}
 
+// nameTaken is part of the reason that a duplicate logs when it leaves its cluster.
+const nameTaken = "resolves to another process"
+
 // logObserver observes a node's log.
 type logObserver struct {
 	slog.Handler
@@ -76,6 +79,11 @@ func (n *node) recordRestart(reason string) {
 	if n.countsAsCrash(last.id, reason) {
 		n.recordExit(last)
 	}
+	if strings.Contains(reason, nameTaken) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.duplicates = append(n.duplicates, last)
+	}
 }
 
 // countsAsCrash reports whether a voter counts as crashed if it ends the incarnation id for the logged reason: it has
@@ -90,7 +98,7 @@ func (n *node) countsAsCrash(id, reason string) bool {
 	}
 	lifetime := span{p.started, time.Since(n.start)}
 	wasStale := slices.ContainsFunc(n.staleDNS, lifetime.overlaps)
-	if strings.Contains(reason, "resolves to another process") {
+	if strings.Contains(reason, nameTaken) {
 		return wasStale
 	}
 	wasCut := n.wasBroken(lifetime, cut, func(l link) bool { return l.from == n })

@@ -255,7 +255,7 @@ func (n *node) isRejected(address string) bool {
 	defer n.mu.Unlock()
 	for other, p := range n.running {
 		if nodeAddress(p.addr) == address {
-			return n.hasFirewall(n, other) || n.awaitsAdmission(n, other)
+			return n.hasFirewall(n, other) || n.awaitsAdmission(n, other) || (other.refusesDials && other != n)
 		}
 	}
 	return false

@@ -16,6 +16,9 @@ import (
 // maxMerge is how long a split brain may outlast its cause.
 const maxMerge = time.Minute
 
+// notMerged is the reason why a split brain that has lasted for longer is not allowed.
+var notMerged = fmt.Sprintf("their nodes could discover and reach each other for %v", maxMerge)
+
 // formation is the bootstrap or the recovery of a cluster.
 type formation struct {
 	at           time.Duration
@@ -99,9 +102,13 @@ func (s *service) checkBootstrap(f *formation, ids []string) {
 	}
 	for _, n := range f.participants {
 		rest := slices.DeleteFunc(slices.Clone(n.currentSeeds), tookPart)
-		if 2*len(rest) > len(n.currentSeeds) {
-			s.fail("no bootstrap quorum in %s: %s bootstrapped, although %s are a majority of the seeds of %s",
-				s.title(), namesOf(f.participants), namesOf(rest), n.name)
+		if 2*len(rest) <= len(n.currentSeeds) {
+			continue
+		}
+		text := fmt.Sprintf("no bootstrap quorum in %s: %s bootstrapped, although %s are a majority of the seeds of %s",
+			s.title(), namesOf(f.participants), namesOf(rest), n.name)
+		if !s.setAside(f.knownBootstrap(len(rest), len(n.currentSeeds)), text) {
+			s.fail("%s", text)
 		}
 	}
 }
@@ -176,8 +183,13 @@ func (s *service) checkSplitBrain() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, evidence := range s.splits() {
-		if reason := s.judgeSplit(evidence); reason != "" {
-			return fmt.Sprintf("split brain in %s: %s, although %s", s.title(), evidence.text, reason)
+		reason := s.judgeSplit(evidence)
+		if reason == "" {
+			continue
+		}
+		text := fmt.Sprintf("split brain in %s: %s, although %s", s.title(), evidence.text, reason)
+		if !s.setAside(s.knownSplit(evidence, reason), text) {
+			return text
 		}
 	}
 	return ""
@@ -199,7 +211,7 @@ func (s *service) judgeSplit(evidence split) string {
 	}
 	healing := before(evidence.from, maxMerge)
 	if cause.at < healing.from && !s.wasBroken(healing, faults, among(nodes)) {
-		return fmt.Sprintf("their nodes could discover and reach each other for %v", maxMerge)
+		return notMerged
 	}
 	if s.isStatic() && !hasFalseSeed && !s.lackedVoters(evidence, cause) {
 		return "the older cluster had enough voters to rule out another"

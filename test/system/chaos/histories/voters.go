@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/transport"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -91,6 +92,23 @@ func (s *service) bootstrapQuorum() int {
 // majority of them.
 func (s *service) risksSplitBrain(voters int) bool {
 	return voters > 0 && voters/2+1+s.bootstrapQuorum() <= len(s.seeds)
+}
+
+// viewsSince returns the views with voters that the given incarnations have had since a time. The caller holds mu.
+func (s *service) viewsSince(since time.Duration, ids []string) []view {
+	return slices.DeleteFunc(slices.Clone(s.views), func(v view) bool {
+		return v.at < since || len(v.voters) == 0 || !slices.Contains(ids, v.id)
+	})
+}
+
+// lacksQuorum reports whether the given incarnations are no majority of the voters in v.
+func (v view) lacksQuorum(ids []string) bool {
+	return 2*v.countMissing(ids, func(voter, id string) bool { return voter == id }) >= len(v.voters)
+}
+
+// hasSameName reports whether two node IDs differ at most in their incarnations.
+func hasSameName(a, b string) bool {
+	return transport.TrimIncarnation(a) == transport.TrimIncarnation(b)
 }
 
 // countMissing returns how many of the voters in v match none of ids.
