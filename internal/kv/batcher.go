@@ -43,6 +43,19 @@ func (b batcher) addKey(ctx context.Context, key Key) (*shardBatch, error) {
 	return b.addKeyTo(i, key), nil
 }
 
+// addRemoval is like addKey, but adds the key to all batches if it cannot determine the key's shard. No shard holds
+// such a key, but a running load may be about to store it in any of them.
+func (b batcher) addRemoval(ctx context.Context, key Key) error {
+	batch, err := b.addKey(ctx, key)
+	if batch != nil || err != nil {
+		return err
+	}
+	for shard := range b.shards {
+		b.addKeyTo(shard, key)
+	}
+	return nil
+}
+
 func (b batcher) addKeyTo(shard int, key Key) *shardBatch {
 	if b.batches[shard] == nil {
 		b.batches[shard] = &shardBatch{shard: b.shards[shard]}
