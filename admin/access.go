@@ -1,37 +1,28 @@
 package admin
 
 import (
-	"bufio"
-	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"crypto/subtle"
 	"crypto/x509"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/manage"
-	"github.com/inelpandzic/imdgo/internal/textfile"
 )
 
 const (
 	// tokenPollInterval is how often the token file is checked for changes.
 	tokenPollInterval = time.Second
-	// maxTokenFileSize is in bytes.
-	maxTokenFileSize = 64 << 10
-	// minTokenLength is long enough that a random token cannot be guessed. Security therefore does not
-	// depend on the rate limit below, which applies only to invalid tokens.
-	minTokenLength = 15
-	// maxFailures is how many invalid tokens one address may send per second.
+	// maxFailures is how many invalid tokens one address may send per second. Security does not depend on that; see
+	// minTokenLength.
 	maxFailures = 10
 	// maxClients is the maximum number of client addresses for which invalid tokens are counted.
 	maxClients = 1000
@@ -104,10 +95,7 @@ func (t *tokenFile) check(r *http.Request, host string) (role, error) {
 			retry:  true,
 		}
 	}
-	given := r.Header.Get("Authorization")
-	if scheme, rest, _ := strings.Cut(given, " "); strings.EqualFold(scheme, "Bearer") {
-		given = strings.TrimLeft(rest, " ")
-	}
+	given := bearerToken(r)
 	hash := sha256.Sum256([]byte(given))
 	granted := role(0)
 	for _, known := range t.tokens {
@@ -131,6 +119,16 @@ func (t *tokenFile) check(r *http.Request, host string) (role, error) {
 		Detail: "missing or invalid token: send Authorization: Bearer <token>; for the imdgo command, set " +
 			"IMDGO_TOKEN_FILE",
 	}
+}
+
+// bearerToken returns the token of a request. The scheme may have any letter case, or be missing.
+func bearerToken(r *http.Request) string {
+	header := r.Header.Get("Authorization")
+	scheme, rest, _ := strings.Cut(header, " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		return header
+	}
+	return strings.TrimLeft(rest, " ")
 }
 
 // countFailure records an invalid token, and returns the host's count in the current one-second window. The
@@ -173,48 +171,4 @@ func (t *tokenFile) load() {
 
 func isUnchanged(before, after os.FileInfo) bool {
 	return os.SameFile(before, after) && before.ModTime().Equal(after.ModTime()) && before.Size() == after.Size()
-}
-
-// afterToken matches a comment or a second role on the line of a token. Other words may belong to a passphrase.
-var afterToken = regexp.MustCompile(`(?i)\s(#|(metrics|read|write|admin):)`)
-
-func readTokens(path string) (tokens []token, err error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	b, err := io.ReadAll(io.LimitReader(file, maxTokenFileSize+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(b) > maxTokenFileSize {
-		return nil, fmt.Errorf("token file %s is larger than %d bytes", path, maxTokenFileSize)
-	}
-	lines := bufio.NewScanner(textfile.NewReader(bytes.NewReader(b)))
-	for n := 1; lines.Scan(); n++ {
-		line := strings.TrimSpace(lines.Text())
-		if line == "" || strings.HasPrefix(line, "#") {
-			continue
-		}
-		name, secret, _ := strings.Cut(line, ":")
-		granted := role(slices.Index(roleNames, strings.ToLower(strings.TrimSpace(name))))
-		secret = strings.TrimSpace(secret)
-		if granted < scraper || len(secret) < minTokenLength {
-			return nil, fmt.Errorf("%s, line %d: want role:token, where role is metrics, read, write or admin, "+
-				"and token has at least %d characters", path, n, minTokenLength)
-		}
-		if strings.ContainsAny(secret[:1], `#$%<{"'`) { // anyone could guess it
-			return nil, fmt.Errorf("%s, line %d: the token starts with %c, like a comment, a quote or a placeholder: "+
-				"generate one with: openssl rand -hex 16", path, n, secret[0])
-		}
-		if afterToken.MatchString(secret) { // it would become part of the token
-			return nil, fmt.Errorf("%s, line %d: put each comment and each token on a line of its own", path, n)
-		}
-		tokens = append(tokens, token{sha256.Sum256([]byte(secret)), granted})
-	}
-	if len(tokens) == 0 {
-		return nil, fmt.Errorf("%s contains no tokens", path)
-	}
-	return tokens, lines.Err()
 }
