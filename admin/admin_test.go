@@ -97,7 +97,7 @@ func TestEntryLifecycle(t *testing.T) {
 // JSON does not identify Go types, and guessing them would be slow or wrong.
 func TestOnlyProgramsWriteStructuredValues(t *testing.T) {
 	c := newClient(t, Handler(newShop(t), WithoutAuth()))
-	const advice = "delete the entry, and let your program load it again"
+	const advice = "delete the entry if your program can load it again"
 	for _, value := range []string{`{"Name":"new"}`, "[" + strings.Repeat("null,", maxValueBody/5-1) + "0]", "null"} {
 		if _, body := c.do("PUT /v1/maps/~default/entries/k", value, 400); !strings.Contains(body, advice) {
 			t.Errorf("PUT %.20s: got %s, want advice to delete the entry", value, body)
@@ -215,6 +215,31 @@ func TestInvalidRequestsAreQuoted(t *testing.T) {
 	c.do("POST /v1/recover", "", 400)
 	if header, _ := c.do("PUT /v1/status", "", 405); header.Get("Allow") != "GET" {
 		t.Errorf("Allow = %q, want GET", header.Get("Allow"))
+	}
+}
+
+func TestErrorsQuoteAtMostALine(t *testing.T) {
+	c := newClient(t, Handler(newShop(t), WithoutAuth()))
+	long := strings.Repeat("7", 2000)
+	for _, r := range []struct {
+		request, body string
+		status        int
+	}{
+		{"GET /" + long, "", 404},
+		{"GET /v1//" + long, "", 404},
+		{long + " /v1/status", "", 405},
+		{"GET /v1/maps/products/entries/" + long, "", 400},
+		{"GET /v1/maps/~default/entries/" + long, "", 404},
+		{"DELETE /v1/maps/" + long + "/entries", "", 400},
+		{"POST /v1/members/" + long + ":transfer", "", 409},
+		{"PUT /v1/maps/~default/entries/k", long, 400},
+		{"PUT /v1/maps/~default/entries/k", long + "e999", 400},
+		{"POST /v1/maps/~default/entries:get", `{"` + long + `":1}`, 400},
+		{"POST /v1/maps/~default/entries:list", `{"limit":` + long + `}`, 400},
+	} {
+		if _, body := c.do(r.request, r.body, r.status); len(body) > 500 {
+			t.Errorf("%.50s with the body %.20s: the error has %d bytes: %.200s", r.request, r.body, len(body), body)
+		}
 	}
 }
 

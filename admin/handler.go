@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"net/http"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -72,9 +72,9 @@ func HideValues() Option { return func(o *options) { o.hideValues = true } }
 // Bearer <token>" header. The probes and the console's static files need no token.
 //
 // Each line of the file has the form role:token; lines that start with # are comments. A token must
-// be at least 15 characters long, such as the output of "openssl rand -hex 16". It must not start
-// with a quote or any of #$%<{, as comments and placeholders do, and nothing may follow it on
-// its line. The file is UTF-8, or UTF-16 with a byte order mark. The roles are:
+// be at least 15 characters long, such as the output of "openssl rand -hex 16". It must not be a
+// placeholder such as ${TOKEN}, start with #, or be quoted, and no comment may follow it on its
+// line. The file is UTF-8, or UTF-16 with a byte order mark. The roles are:
 //
 //   - metrics, which can only read /metrics;
 //   - read, which cannot modify anything, but sees all keys, and so the tokens of sessions;
@@ -123,7 +123,7 @@ type handler struct {
 	mux       *http.ServeMux
 	inFlight  *semaphore.Weighted // see maxInFlightBytes
 	streams   *semaphore.Weighted
-	servers   sync.Map // *http.Server to a chan struct{}; see shutdownOf
+	shutdowns sync.Map // *http.Server → chan struct{}; see shutdownOf
 	hash      cachedHash
 	startTime time.Time
 	requests  requestCounter
@@ -202,8 +202,8 @@ func (h *handler) notFound(w http.ResponseWriter, r *http.Request) {
 	if hasUncleanSegment(r.URL.EscapedPath()) {
 		writeProblem(w, problem{
 			Status: http.StatusNotFound,
-			Detail: "path " + strconv.Quote(r.URL.EscapedPath()) + " contains an empty or dot segment: " +
-				"percent-encode the slashes in a key, or use key_encoding=base64",
+			Detail: fmt.Sprintf("path %.80q contains an empty or dot segment: "+
+				"percent-encode the slashes in a key, or use key_encoding=base64", r.URL.EscapedPath()),
 		})
 		return
 	}
@@ -219,13 +219,13 @@ func (h *handler) notFound(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Allow", strings.Join(allowed, ", "))
 		writeProblem(w, problem{
 			Status: http.StatusMethodNotAllowed,
-			Detail: "method " + r.Method + " is not allowed: use " + strings.Join(allowed, ", "),
+			Detail: fmt.Sprintf("method %.40s is not allowed: use %s", r.Method, strings.Join(allowed, ", ")),
 		})
 		return
 	}
 	writeProblem(w, problem{
 		Status: http.StatusNotFound,
-		Detail: "unknown path " + strconv.Quote(r.URL.Path) + ": see /v1/openapi.json",
+		Detail: fmt.Sprintf("unknown path %.80q: see /v1/openapi.json", r.URL.Path),
 	})
 }
 

@@ -125,14 +125,18 @@ func (h *handler) writeEvents(w io.Writer, events []monitor.Event, next uint64) 
 	return nil
 }
 
-// shutdownOf returns a channel that is closed when server, which may be nil, shuts down. Shutdown cancels no request,
-// so it would wait for an event stream until its deadline, and the application would exit without Close.
+// shutdownOf returns a channel that is closed when server shuts down, or nil if server is nil. Shutdown cancels no
+// request, so it would otherwise wait for an event stream until its own deadline.
 func (h *handler) shutdownOf(server *http.Server) <-chan struct{} {
-	done, isKnown := h.servers.LoadOrStore(server, make(chan struct{}))
-	if !isKnown && server != nil {
-		server.RegisterOnShutdown(sync.OnceFunc(func() { close(done.(chan struct{})) }))
+	if server == nil {
+		return nil
 	}
-	return done.(chan struct{})
+	stored, isKnown := h.shutdowns.LoadOrStore(server, make(chan struct{}))
+	shutdown := stored.(chan struct{})
+	if !isKnown {
+		server.RegisterOnShutdown(sync.OnceFunc(func() { close(shutdown) })) // each call of Shutdown runs it
+	}
+	return shutdown
 }
 
 // awaitEvent waits for the next event, or until a keep-alive is due. It returns false if the stream must

@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,13 +8,20 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"unicode/utf8"
 
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/transform"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
+	"github.com/inelpandzic/imdgo/internal/textfile"
 )
 
 // defaultMap denotes the default map, whose name is empty, in a path.
 const defaultMap = "~default"
+
+// maxMapSegment is the length of the longest map name that an error repeats in full.
+const maxMapSegment = command.MaxName + len("~")
 
 // mapName decodes the map name in the request's path. In the path, a name that starts with ~ is written
 // with ~~. Alternatively, the path holds ~64- followed by the base64 encoding of the name (which may be
@@ -76,10 +82,10 @@ func (h *handler) clear(_ http.ResponseWriter, r *request) error {
 		return problem{
 			Status: http.StatusBadRequest,
 			Type:   "imdgo:confirmation-required",
-			Detail: fmt.Sprintf("to remove all entries, send the header %s: %s", confirmHeader, r.PathValue("map")),
+			Detail: fmt.Sprintf("to remove all entries, send the header %s: %.*s", confirmHeader, maxMapSegment, name),
 		}
 	}
-	m, err := h.manager.AwaitMap(r.Context(), mapName(r))
+	m, err := h.openMap(r)
 	if err == nil {
 		err = m.Clear(r.Context())
 	}
@@ -87,17 +93,12 @@ func (h *handler) clear(_ http.ResponseWriter, r *request) error {
 		map[string]string{"map": mapName(r)})
 }
 
-// readJSON decodes the request body, and rejects unknown fields.
+// readJSON decodes the request body, which may come from a file. It rejects unknown fields, and invalid UTF-8, which
+// encoding/json would replace, and so name another key or tag.
 func readJSON(r *request, v any) error {
-	body, err := io.ReadAll(r.Body)
-	if err == nil && !utf8.Valid(body) { // encoding/json would replace the bytes, and so name another key or tag
-		err = errors.New("it is not encoded in UTF-8")
-	}
-	d := json.NewDecoder(bytes.NewReader(body))
+	d := json.NewDecoder(transform.NewReader(textfile.NewReader(r.Body), encoding.UTF8Validator))
 	d.DisallowUnknownFields()
-	if err == nil {
-		err = d.Decode(v)
-	}
+	err := d.Decode(v)
 	if err == nil && d.More() {
 		err = errors.New("it contains more than one JSON value")
 	}
@@ -108,7 +109,7 @@ func readJSON(r *request, v any) error {
 	case errors.Is(err, io.EOF):
 		return invalid("request body is empty")
 	case err != nil:
-		return invalid("request body is not valid: %v", err)
+		return invalid("request body is not valid: %.120v", err)
 	}
 	return nil
 }

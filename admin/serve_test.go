@@ -255,6 +255,20 @@ func TestEventsArriveAsStream(t *testing.T) {
 	check(t, lines.Err())
 }
 
+// If the application's server cannot drain, the application may exit without Close.
+func TestEventStreamEndsAtShutdown(t *testing.T) {
+	server := httptest.NewServer(Handler(newShop(t), WithoutAuth()))
+	defer server.Close()
+	r := newRequest(t, "GET", server.URL+"/v1/events", nil)
+	r.Header.Set("Accept", eventStream)
+	resp, err := server.Client().Do(r)
+	check(t, err)
+	defer resp.Body.Close()
+	drain, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	check(t, server.Config.Shutdown(drain))
+}
+
 // heapMiB returns the heap in use after a collection.
 func heapMiB() int {
 	var m runtime.MemStats

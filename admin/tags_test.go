@@ -62,6 +62,18 @@ func TestPostTags(t *testing.T) {
 	}
 }
 
+func TestBodyAsPeopleSaveIt(t *testing.T) {
+	cache := newShop(t)
+	m := taggedMap(t, cache, "café", "tea", "coffee")
+	c := newClient(t, Handler(cache, WithoutAuth()))
+	c.refuse("POST /v1/tags:invalidate", "{\"tags\":[\"caf\xe9\"]}", "UTF-8") // in Latin-1
+	c.do("POST /v1/tags:invalidate", "\ufeff"+`{"tags":["tea"]}`+"\r\n", 200)
+	c.do("POST /v1/tags:invalidate", "\xff\xfe"+utf16LE(`{"tags":["coffee"]}`), 200)
+	if _, found := m.Get("café"); !found || m.Len() != 1 {
+		t.Errorf("%d entries remain, want only %q", m.Len(), "café")
+	}
+}
+
 func TestTagMayBeAsLongAsAKey(t *testing.T) {
 	cache := newShop(t)
 	long, longest := strings.Repeat("a", 2000), strings.Repeat("a", command.MaxKey)

@@ -2,8 +2,10 @@ package kv
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
+	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -11,52 +13,117 @@ import (
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
-// This file lets tools write as the application would.
+// Suppose that an operator saves a session. A map from [OpenExisting] knows neither the session's type nor its tags, so
+// the application could not read what that map stores, and the user would be logged out.
+//
+// So a process remembers the handles that the application has opened, and a tool writes through one of them.
 
+// remember records a handle of the application. Of those with one signature, it keeps the first that computes TTLs, or
+// else the last. The default map, for example, is opened without options before the application can pass any.
 func (s *Shared) remember(m Map) {
 	s.handlesMu.Lock()
 	defer s.handlesMu.Unlock()
-	if !slices.ContainsFunc(s.handles, func(h Map) bool { return h.Signature() == m.Signature() }) {
+	i := slices.IndexFunc(s.handles, func(h Map) bool { return h.Signature() == m.Signature() })
+	switch {
+	case i < 0:
 		s.handles = append(s.handles, m)
+	case s.handles[i].Schema.ttlFunc == nil && s.handles[i].Idle == 0:
+		s.handles[i] = m
 	}
 }
 
-// HandleFor returns a copy of the application's handle that has the format of old, or else of its first one. It returns
-// m, which is from [OpenExisting], if there is none, or if old belongs to another release that is still running.
-func (m *Map) HandleFor(old *group.Entry) *Map {
+// handles returns copies of the application's handles that have the name and the type of m.
+func (m *Map) handles() []Map {
 	m.Shared.handlesMu.Lock()
 	defer m.Shared.handlesMu.Unlock()
-	best := m
-	for _, h := range m.Shared.handles {
-		isUsable := h.identity() == m.identity() && !h.Checker.IsContested(*old)
-		if isUsable && (best == m || h.Target.Format == old.Format) {
-			h.waitsForAll = m.waitsForAll
-			best = &h
-		}
-	}
-	return best
+	return slices.DeleteFunc(slices.Clone(m.Shared.handles), func(h Map) bool { return h.identity() != m.identity() })
 }
 
-// Prepare completes the write of an encoded key and value with their route, tags and TTL.
-func (m *Map) Prepare(key string, v *Value, opts *WriteOptions) (k Key, err error) {
+// HandleFor returns the handle through which a tool replaces old, which may be missing. m must be from [OpenExisting].
+// The result is a copy of a handle of the application. If none suits old, it is a copy of m that keeps the schema
+// version of old.
+func (m *Map) HandleFor(old group.Entry) *Map {
+	handles := slices.DeleteFunc(m.handles(), func(h Map) bool { return !h.mayReplace(old) })
+	if len(handles) == 0 {
+		h := *m
+		if old.Format.Versioned() {
+			h.Target.Format = old.Format
+		}
+		return &h
+	}
+	i := slices.IndexFunc(handles, func(h Map) bool { return h.Target.Format == old.Format })
+	if i < 0 {
+		latest := m.Target.Format.Encoding()
+		i = slices.IndexFunc(handles, func(h Map) bool { return h.Target.Format.Encoding() == latest })
+	}
+	h := handles[max(i, 0)]
+	h.waitsForAll = m.waitsForAll
+	return &h
+}
+
+// mayReplace reports whether a write through m leaves old with tags and a schema version, if it has those, and does not
+// take it from another release that is still running.
+func (m *Map) mayReplace(old group.Entry) bool {
+	losesTags := old.Format.Marked() && !m.HasTags()
+	losesVersion := old.Format.Versioned() && !m.Schema.Versioned
+	isTaken := m.Checker.IsForeign(old.Format) && m.Checker.IsContested(old)
+	return !losesTags && !losesVersion && !isTaken
+}
+
+// IsTool reports whether m is from [OpenExisting], and so lacks the application's types.
+func (m *Map) IsTool() bool { return m.Schema.untyped }
+
+// IsOutdated reports whether f has a schema version, and the running processes have opened the map only with others.
+func (m *Map) IsOutdated(f command.Format) bool {
+	var inUse []uint32
+	for _, p := range m.registration().Registrants {
+		inUse = append(inUse, p.Schemas...)
+	}
+	return f.Versioned() && len(inUse) > 0 && !slices.Contains(inUse, f.Schema())
+}
+
+// registration returns the cluster's record of the processes that have the map open.
+func (m *Map) registration() fsm.Registration {
+	return m.Store.node.MetadataState().Registry.Registration(fsm.MapID{Name: m.Name, Type: m.identity().Type})
+}
+
+// CreateIfRegistered creates a map without entries, if a running process has it open.
+func (s *Store) CreateIfRegistered(ctx context.Context, name string) error {
+	for id, r := range s.node.MetadataState().Registry.Registrations() {
+		if id.Name != name || len(r.Registrants) == 0 {
+			continue
+		}
+		_, err := s.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+			return command.AppendDelete(dst, timeout, command.Target{Type: id.Type, Name: name}, nil) // no keys
+		})
+		return errs.NotSent(err) // whatever the outcome, no entry has changed
+	}
+	return nil
+}
+
+// Prepare returns the key and the value that the application would write, given their encodings. m must be from
+// [Map.HandleFor], and must submit the write.
+func (m *Map) Prepare(key string, data []byte, opts WriteOptions) (k Key, v Value, err error) {
 	defer guard.Catch("a function of the application", &err)
-	if opts.TTL.Nanoseconds != 0 && m.Idle != 0 { // m is a copy; as in Expire, an operator may set a TTL
+	if opts.TTL.Nanoseconds != 0 { // an operator may set a TTL in spite of MaxIdle, as with Expire
 		m.Idle = 0
 	}
-	k, err = m.Schema.prepare(m, key, v, opts)
+	v.Bytes = data
+	k, err = m.Schema.prepare(m, key, &v, &opts)
 	if v.TTL == command.Remove { // Set would delete the entry
-		err = errUncacheable
+		return k, v, errUncacheable
 	}
-	return k, err
+	return k, v, err
 }
 
+// prepare decodes a key and a value, and encodes them again as the application would; see [Map.Prepare].
 func prepare[K value.Key, V any](m *Map, encoded string, to *Value, opts *WriteOptions) (Key, error) {
 	t := NewTyped[K, V](m)
 	key, keyErr := t.keys.Decode(encoded)
-	v, err := t.codec.Decode(to.Bytes)
+	v, err := t.Decode(to.Bytes)
 	if err := cmp.Or(keyErr, err); err != nil {
 		return Key{}, errs.Invalidf("%w", err)
 	}
-	t.applyFuncs(to, key, v, opts)
-	return t.routed(key, encoded), nil
+	*to = t.Value(key, v, opts)
+	return t.Key(key), nil
 }

@@ -178,25 +178,25 @@ func KeyText(kind KeyKind, encoded string) string {
 	return encoded
 }
 
-// ParseKey is the inverse of KeyText.
+// ParseKey is the inverse of KeyText. It also accepts 16 bytes with the hyphens of a UUID.
 func ParseKey(kind KeyKind, text string) (encoded string, err error) {
 	switch kind {
 	case Int:
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil {
-			return "", fmt.Errorf("key %q is not an integer", text)
+			return "", fmt.Errorf("key %.80q is not an integer", text)
 		}
 		return string(binary.BigEndian.AppendUint64(nil, uint64(n)^signBit)), nil
 	case Uint:
 		n, err := strconv.ParseUint(text, 10, 64)
 		if err != nil {
-			return "", fmt.Errorf("key %q is not an unsigned integer", text)
+			return "", fmt.Errorf("key %.80q is not an unsigned integer", text)
 		}
 		return string(binary.BigEndian.AppendUint64(nil, n)), nil
 	case Bytes16:
-		b, err := hex.DecodeString(strings.ReplaceAll(text, "-", "")) // as in a UUID
+		b, err := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
 		if err != nil || len(b) != 16 {
-			return "", fmt.Errorf("key %q is not 32 hexadecimal digits", text)
+			return "", fmt.Errorf("key %.80q is not 32 hexadecimal digits", text)
 		}
 		return string(b), nil
 	}

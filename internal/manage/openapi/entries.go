@@ -34,11 +34,15 @@ type Entry struct {
 	KeyBase64  string `json:"key_base64,omitempty"`  // set if the key is not valid UTF-8
 	KeyEscaped string `json:"key_escaped,omitempty"` // set if Escape changes the key
 	Version    uint64 `json:"version,string"`
-	TTL        *int64 `json:"ttl_ms"`             // null: no expiry
-	Size       int    `json:"size"`               // size of the stored value, in bytes
-	Raw        bool   `json:"raw,omitempty"`      // the map's values are strings or bytes
-	Editable   bool   `json:"editable,omitempty"` // this member can write the value; only get reports it
+	TTL        *int64 `json:"ttl_ms"`        // null: no expiry
+	Size       int    `json:"size"`          // size of the stored value, in bytes
+	Raw        bool   `json:"raw,omitempty"` // the map's values are strings or bytes
 	Stored     []byte `json:"stored,omitzero"`
+
+	// Only get sets one of these: that this member can replace the value, or why it cannot.
+	Editable    bool   `json:"editable,omitempty"`
+	EditBlocker string `json:"edit_blocker,omitempty"`
+
 	// Value must stay last. The console extracts it as text, because JavaScript would round large numbers.
 	Value json.RawMessage `json:"value,omitempty"`
 }
