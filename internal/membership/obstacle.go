@@ -1,10 +1,8 @@
 package membership
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -17,10 +15,14 @@ type joinObstacle struct {
 	at  time.Time
 }
 
+// Results of [Member.JoinObstacle].
 var (
-	errNotPolled    = errors.New("node is still searching for its cluster")
+	// ErrNotPolled means that the first poll has not ended.
+	ErrNotPolled = errors.New("node is still searching for its cluster")
+	// ErrShutOut means that no member responds, and at least half of the seeds reject this node's settings.
+	ErrShutOut = errors.New("node is rejected")
+
 	errAddressTaken = errors.New("node's address resolves to another process")
-	errShutOut      = errors.New("node is rejected") // by at least half of the seeds
 )
 
 // JoinObstacle returns the reason why the cluster may have a leader although this node knows none, or nil if there is
@@ -31,7 +33,7 @@ func (m *Member) JoinObstacle() error {
 	}
 	latest := m.cfg.Process.obstacle.Load()
 	if latest == nil {
-		return errNotPolled
+		return ErrNotPolled
 	}
 	return latest.err
 }
@@ -54,9 +56,8 @@ func (p *Process) updateObstacle(self transport.Incarnation, seeds []string, pol
 		p.setObstacle(nil)
 		return
 	}
-	against := slices.DeleteFunc(slices.Clone(seeds), func(a string) bool { return !transport.IsMismatch(poll.errors[a]) })
-	if len(against) > 0 && 2*len(against) >= len(seeds) {
-		p.setObstacle(fmt.Errorf("%w: %w", errShutOut, poll.errors[against[0]]))
+	if err := shutOutBy(seeds, poll); err != nil {
+		p.setObstacle(err)
 		return
 	}
 	for _, addr := range seeds {
@@ -71,22 +72,21 @@ func (p *Process) updateObstacle(self transport.Incarnation, seeds []string, pol
 	}
 }
 
-func (p *Process) setObstacle(err error) {
-	p.obstacle.Store(&joinObstacle{err, time.Now()})
-	p.polled.Broadcast()
-}
+func (p *Process) setObstacle(err error) { p.obstacle.Store(&joinObstacle{err, time.Now()}) }
 
-// AwaitMismatch waits for the first poll. It returns an error if that has found no member, and the settings of at least
-// half of the seeds keep this node out. Fewer may be addresses that have passed to another deployment, and the other
-// seeds can form a cluster without them.
-func (p *Process) AwaitMismatch() error {
-	ctx, cancel := context.WithTimeout(context.Background(), 3*pollTimeout)
-	defer cancel()
-	p.polled.Await(ctx, func() bool { return p.obstacle.Load() != nil })
-	if err := load(p.obstacle.Load()).err; errors.Is(err, errShutOut) {
-		return err
+// shutOutBy returns [ErrShutOut] if the settings of at least half of the seeds keep this node out. Fewer may be
+// addresses that have passed to another deployment, and the other seeds can form a cluster without them.
+func shutOutBy(seeds []string, poll pollResult) error {
+	var mismatches []error
+	for _, addr := range seeds {
+		if err := poll.errors[addr]; transport.IsMismatch(err) {
+			mismatches = append(mismatches, err)
+		}
 	}
-	return nil
+	if len(mismatches) == 0 || 2*len(mismatches) < len(seeds) {
+		return nil
+	}
+	return fmt.Errorf("%w: %w", ErrShutOut, mismatches[0])
 }
 
 // An outage is a series of polls that have shown no sign of a leader.

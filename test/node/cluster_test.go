@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -23,13 +24,17 @@ type testCluster struct {
 	net   *imdgotest.Net
 	clock *imdgotest.Clock
 	names []string
+	dir   string // holds the data directories; empty for none
 
 	mu    sync.Mutex   // guards nodes while they are restarted
 	nodes []*node.Node // nil for a node that is down
 }
 
-func newTestCluster(t *testing.T, nodes int) *testCluster {
-	p := &testCluster{T: t, net: imdgotest.NewNet(), clock: imdgotest.NewClock(), nodes: make([]*node.Node, nodes)}
+func newTestCluster(t *testing.T, nodes int) *testCluster { return newTestClusterIn(t, nodes, "") }
+
+func newTestClusterIn(t *testing.T, nodes int, dir string) *testCluster {
+	p := &testCluster{T: t, net: imdgotest.NewNet(), clock: imdgotest.NewClock(), dir: dir,
+		nodes: make([]*node.Node, nodes)}
 	t.Cleanup(func() {
 		for _, n := range p.nodes {
 			if n != nil {
@@ -65,6 +70,10 @@ func (c *testCluster) start(i int) *node.Node {
 	if err != nil {
 		c.Fatal(err)
 	}
+	dataDir := ""
+	if c.dir != "" {
+		dataDir = filepath.Join(c.dir, host(i))
+	}
 	n, err := node.New(node.Config{
 		Settings:   membership.Settings{Members: c.names, MaxVoters: 5},
 		Name:       c.names[i],
@@ -72,7 +81,8 @@ func (c *testCluster) start(i int) *node.Node {
 		Network:    network,
 		Clock:      c.clock.Node(host(i)),
 		Timeout:    10 * time.Second,
-		Budget:     memory.NewBudget(64<<20, false),
+		Budget:     memory.NewBudget(64<<20, dataDir != ""),
+		DataDir:    dataDir,
 		Partitions: node.PartitionsConfig{Shape: partition.Shape{ReplicationFactor: 2}, Percent: 50},
 		Logger:     c.logger(i),
 	})
