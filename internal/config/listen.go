@@ -122,24 +122,29 @@ func (c *Config) nodeConfig() (node.Config, discovery.Host) {
 		Timeout:     c.Timeout,
 		Partitions:  c.Partitions,
 		Logger:      c.Logger,
-		Network:     transport.Network(transport.TCP{}),
 	}
-	host := discovery.System(cmp.Or[discovery.Resolver](c.Resolver, net.DefaultResolver))
-	if c.Network != nil { // a custom network's host names are unknown to the system resolver
-		cfg.Network = c.Network
-		host = discovery.Host{Resolver: c.Resolver}
-	} else if c.Resolver == nil {
-		c.patient = discovery.NewPatient(net.DefaultResolver)
-		cfg.Network = c.patient
-		host.Resolver = c.patient
-	}
-	if c.Resolver != nil {
-		cfg.Network = transport.ResolvingNetwork{Network: cfg.Network, Lookup: host.Resolve}
-	}
+	network, host := c.openNetwork()
+	cfg.Network = network
 	cfg.Seeds = discovery.NewSeeds(host, c.Members)
 	if t := c.Security.tls; t != nil {
 		t.ServerName = cfg.Seeds.ServerName
 		cfg.TLS = t
 	}
 	return cfg, host
+}
+
+// openNetwork returns the node's network, and the host that resolves the names on it.
+func (c *Config) openNetwork() (transport.Network, discovery.Host) {
+	switch {
+	case c.Network == nil && c.Resolver == nil:
+		c.dns = discovery.NewSystemDNS()
+		return c.dns, discovery.System(c.dns)
+	case c.Network == nil:
+		host := discovery.System(c.Resolver)
+		return transport.ResolvingNetwork{Network: transport.TCP{}, Lookup: host.Resolve}, host
+	case c.Resolver == nil: // a custom network's host names are unknown to the system resolver
+		return c.Network, discovery.Host{}
+	}
+	host := discovery.Host{Resolver: c.Resolver}
+	return transport.ResolvingNetwork{Network: c.Network, Lookup: host.Resolve}, host
 }
