@@ -31,14 +31,13 @@ func Listen(c *Config) (node.Config, error) {
 	budgets.add(budget)
 	c.budget = budget
 	if c.Members != nil && len(c.Members) == 0 {
-		c.Logger.Warn("starting a local cache because the list of members is empty: check WithMembers", "event",
-			"seeds_empty")
+		c.Logger.Info("running alone because the list of members is empty", "event", "seeds_empty")
 	}
 	cfg, host := c.nodeConfig()
 	cfg.Budget = memory.NewBudget(budget.total, c.DataDir != "")
 	cfg.ReadBudget = budget.read
 	cfg.DataDir = c.DataDir
-	if len(c.Members) == 0 && c.Bind == "" && c.Advertise == "" {
+	if len(c.Members) == 0 && !c.hasAddress() {
 		cfg.Name = datadir.NoPort
 		return cfg, nil
 	}
@@ -72,14 +71,17 @@ func Listen(c *Config) (node.Config, error) {
 // of a write, so no DNS record may empty it.
 func (c *Config) nameChooser(host discovery.Host, name string) func() string {
 	_, err := netip.ParseAddrPort(name)
-	if err == nil || len(c.Members) == 0 || c.Advertise != "" || c.DataDir != "" || host.Resolver == nil {
+	isHostName := err != nil
+	isFromDNS := isHostName && len(c.Members) > 0 && c.Advertise == "" && host.Resolver != nil
+	if !isFromDNS || c.DataDir != "" {
 		return nil
 	}
 	_, port, _ := net.SplitHostPort(name)
+	bind := cmp.Or(c.Bind, ":"+port) // the port is open already, so only names with that port qualify
 	return func() string {
-		endpoints, err := discovery.Endpoints(host, c.Members, cmp.Or(c.Bind, ":"+port), "")
+		endpoints, err := discovery.Endpoints(host, c.Members, bind, "")
 		if err != nil {
-			return ""
+			return "" // the node keeps its name, and asks again
 		}
 		return endpoints[0].Name
 	}

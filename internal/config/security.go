@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -8,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/placeholder"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -33,29 +35,49 @@ func (s *securitySettings) Choose(option string, tls *transport.TLS) error {
 	return nil
 }
 
-// validate rejects an empty secret on a node with seeds. Otherwise a missing environment variable would
-// leave the port open.
-func (s *securitySettings) validate(seeds []string) error {
-	if !s.EmptySecret || s.tls != nil || len(seeds) == 0 {
-		return nil
+// NewSecret is like [transport.NewSecret], but rejects a placeholder as the first secret. A cluster may already run
+// with one, and needs it as the old secret to rotate.
+func NewSecret(secrets ...string) (*transport.TLS, error) {
+	if len(secrets) > 0 && placeholder.Is(secrets[0]) {
+		return nil, errors.New("the secret is a placeholder, which anyone can guess: replace it with the output of " +
+			"openssl rand -hex 32; if the cluster already runs with it, rotate with WithSecret(new, old)")
 	}
-	return errs.Invalidf("the secret is empty, but members %q are configured: check the value passed to "+
-		"WithSecret; to generate a secret, run: openssl rand -hex 32", seeds)
+	return transport.NewSecret(secrets...)
 }
 
-// readSecret takes the secret from the environment, unless a security option is set or the node has no TCP connections.
-// Loopback addresses are no exception: a node cannot tell whether its peers also listen on others.
+// readSecret takes the secret from the environment, unless the program has a security option or a network of its own,
+// or clearly wants a local cache. Loopback addresses are no exception: a node cannot tell whether its peers also listen
+// on others.
 func (c *Config) readSecret() error {
+	hasOption := c.Security.option != "" || c.Security.EmptySecret
+	isLocal := c.Members == nil && !c.HasMembersField && !c.hasAddress()
 	secret := strings.TrimSpace(os.Getenv(secretEnv))
-	isLocal := len(c.Members) == 0 && c.Bind == "" && c.Advertise == ""
-	if secret == "" || c.Security.option != "" || c.Network != nil || isLocal {
+	if hasOption || c.Network != nil || isLocal || secret == "" {
 		return nil
 	}
-	tls, err := transport.NewSecret(secret)
+	tls, err := NewSecret(secret)
 	if err != nil {
 		return errs.Invalidf("%s: %w", secretEnv, err)
 	}
 	return c.Security.Choose(secretEnv, tls)
+}
+
+// checkSecretWithMembers returns an error if the node has only one of a secret and members, as after a misspelled
+// variable. Without the secret, the port would be open. Without the members, each instance would run alone, report
+// that it is ready, and miss the others' invalidations.
+func (c *Config) checkSecretWithMembers() error {
+	hasSecret := c.Security.tls != nil
+	hasMembers := len(c.Members) > 0
+	awaitsOthers := c.Members == nil && c.hasAddress() // see imdgo.WithBindAddr
+	switch {
+	case hasMembers && !hasSecret && c.Security.EmptySecret:
+		return errs.Invalidf("the secret is empty, but members %q are configured: check the value passed to "+
+			"WithSecret; to generate a secret, run: openssl rand -hex 32", c.Members)
+	case hasSecret && !hasMembers && !awaitsOthers:
+		return errs.Invalidf("%[1]s is set, but the list of members is empty: check the value passed to WithMembers "+
+			"or Config.Members, or to run alone, do not set %[1]s", c.Security.option)
+	}
+	return nil
 }
 
 // CheckCluster returns an error if the secret is from the environment, and the running instances reject it. Such a
@@ -65,8 +87,8 @@ func (c *Config) CheckCluster(awaitMismatch func() error) error {
 		return nil
 	}
 	if err := awaitMismatch(); err != nil {
-		return fmt.Errorf("%w: stop the rolling restart, or it may lose all entries: to set or change %s, see "+
-			"docs/security.md: %v", errs.ErrRejected, secretEnv, err)
+		return fmt.Errorf("%w: stop the rolling restart, or it may lose all entries: to add or change %s, stop all "+
+			"instances first; docs/security.md shows how to keep the entries: %v", errs.ErrRejected, secretEnv, err)
 	}
 	return nil
 }
@@ -81,8 +103,12 @@ func (c *Config) checkPort(port net.Addr) error {
 	if c.Security.option != "" || c.Network != nil || !isExposed(port) {
 		return nil
 	}
-	return errs.Invalidf("%s is open to the network: set %s or WithSecret to the same secret on all instances "+
-		"(generate one with: openssl rand -hex 32), or WithInsecure if only they can reach the port", port, secretEnv)
+	source := secretEnv + " or WithSecret"
+	if c.Security.EmptySecret {
+		source = "WithSecret"
+	}
+	return errs.Invalidf("%s is open to the network: set %s to the same secret on all instances (generate one with: "+
+		"openssl rand -hex 32), or WithInsecure if only they can reach the port", port, source)
 }
 
 // isExposed reports whether other machines can reach a port.

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"flag"
+	"log"
 	"os"
 	"runtime/debug"
 	"testing"
@@ -18,6 +19,9 @@ func TestMain(m *testing.M) {
 	// processes that measure memory set their own GOGC.
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(400)
+	}
+	if err := os.Unsetenv("IMDGO_SECRET"); err != nil { // the developer's own
+		log.Fatal(err)
 	}
 	goleak.VerifyTestMain(m)
 }

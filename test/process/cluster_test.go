@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -51,6 +52,7 @@ type process struct {
 	cluster *cluster
 	addr    string
 	name    string              // optional alias of addr
+	secret  string              // the value of IMDGO_SECRET
 	child   *subprocess.Process // the latest; nil until the first start
 	log     subprocess.Output
 }
@@ -137,21 +139,27 @@ func (p *process) start() {
 
 // launch starts the process and returns the error from New.
 func (p *process) launch() error {
-	t := p.cluster.t
-	t.Helper()
-	cmd := subprocess.Command([]string{nodeEnv + "=1", "GORACE=atexit_sleep_ms=0"})
-	cmd.Stderr = &p.log
-	child, err := subprocess.Start(cmd)
-	if err != nil {
-		t.Fatal(err)
-	}
-	p.child = child
+	p.cluster.t.Helper()
+	p.spawn((*exec.Cmd).Start)
 	s := p.cluster.settings
 	s.Bind, s.Advertise = p.addr, p.name
 	if p.cluster.disk {
 		s.DataDir = filepath.Join(p.cluster.dir, strings.ReplaceAll(p.addr, ":", "-"))
 	}
 	return p.try("Start", s, nil)
+}
+
+// spawn starts the process with the given function, but not its cache.
+func (p *process) spawn(start func(*exec.Cmd) error) {
+	t := p.cluster.t
+	t.Helper()
+	cmd := subprocess.Command([]string{nodeEnv + "=1", "GORACE=atexit_sleep_ms=0", "IMDGO_SECRET=" + p.secret})
+	cmd.Stderr = &p.log
+	child, err := subprocess.StartWith(cmd, start)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.child = child
 }
 
 // kill kills the process, as kill -9 does.

@@ -75,6 +75,21 @@ func (n *Node) Start(s Settings, _ *int) (err error) {
 	return err
 }
 
+// StartWithConfig starts the cache as a program for the original API does.
+func (n *Node) StartWithConfig(members []string, _ *int) (err error) {
+	n.cache, err = imdgo.New(&imdgo.Config{Members: members})
+	return err
+}
+
+// DeleteAsClient removes the key "k" from the default map of the cluster at member.
+func (n *Node) DeleteAsClient(member string, _ *int) error {
+	client, err := imdgo.New(imdgo.WithMembers(member), imdgo.WithClientMode())
+	if err != nil {
+		return err
+	}
+	return errors.Join(client.Delete("k"), client.Close())
+}
+
 func readTLS(dir string) (*tls.Config, error) {
 	ca, err := os.ReadFile(filepath.Join(dir, "ca.pem"))
 	if err != nil {

@@ -24,7 +24,7 @@ func newImdgoMember[V any](int) (Cache[V], error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := openImdgo[V](imdgo.WithMembers(addrs[0]), imdgo.WithBindAddr(addrs[0]))
+	c, err := openImdgo[V](imdgo.WithMembers(addrs[0]), imdgo.WithBindAddr(addrs[0]), imdgo.WithInsecure())
 	if err != nil {
 		return nil, err
 	}

@@ -74,7 +74,7 @@ func split(addr string) (host, port string, err error) {
 	if strings.Contains(addr, "/") {
 		return "", "", errors.New("it looks like a URL; use host or host:port")
 	}
-	if _, err := strconv.ParseUint(addr, 10, 16); err == nil {
+	if _, err := strconv.ParseUint(addr, 10, 16); err == nil { // a larger number can be the ID of a container
 		return "", "", errors.New("it looks like a port; use host:port")
 	}
 	if !strings.Contains(addr, ":") {
