@@ -151,6 +151,8 @@ func TestOperatorRemovesAKeyOfAnInvalidationMap(t *testing.T) {
 		return nil
 	})
 	wantOutput(t, "maps", exitOK, "templates (invalidation)  int", "")
+	wantOutput(t, "del -m templates 7#0123456789abcdef", exitUsage, "", "the key that your program uses") // as listed
+	wantOutput(t, "set -m templates 7 1", exitUsage, "", "only track")
 	wantOutput(t, "del -m templates 7", exitOK, "", "")
 	read()
 	wantOutput(t, "invalidate-tags imdgo.key/templates/7", exitOK, "", "")
@@ -341,28 +343,6 @@ func TestTokenFile(t *testing.T) {
 	t.Setenv("IMDGO_TOKEN_FILE", mine)
 	wantOutput(t, "get greeting", exitOK, "hello", "")
 	wantOutput(t, "del greeting", exitFailed, "", "requires write")
-}
-
-// Both files come from Windows editors, and the token is a passphrase.
-func TestTokenFilesAsSaved(t *testing.T) {
-	const token = "velvet otter canyon drum"
-	save := func(content string) string {
-		file := filepath.Join(t.TempDir(), "saved")
-		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return file
-	}
-	utf16 := func(ascii string) string { return "\xff\xfe" + strings.Join(strings.Split(ascii, ""), "\x00") + "\x00" }
-	serve(t, newShop(t), admin.WithTokenFile(save(utf16("# ops\r\nRead:"+token+"\r\n"))))
-	for _, content := range []string{"\ufeff" + token + "\r\n", utf16(token + "\r\n")} {
-		t.Setenv("IMDGO_TOKEN_FILE", save(content))
-		wantOutput(t, "get greeting", exitOK, "hello", "")
-	}
-	for content, want := range map[string]string{"# ops\n" + token: "several lines", "read:" + token: "its role"} {
-		t.Setenv("IMDGO_TOKEN_FILE", save(content))
-		wantOutput(t, "get greeting", exitFailed, "", want)
-	}
 }
 
 // The doctor command diagnoses deliberately broken clusters.

@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -21,7 +19,6 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
-	"github.com/inelpandzic/imdgo/internal/textfile"
 	"github.com/inelpandzic/imdgo/internal/transport"
 )
 
@@ -94,7 +91,7 @@ func (c *cli) parseTTL(s string) error {
 	ms := d.Milliseconds()
 	c.entry.TTL = &ms
 	if ms < 1 && s != "none" {
-		return fmt.Errorf("invalid TTL %q: use a duration such as 90s or 5m, or none", s)
+		return fmt.Errorf("invalid TTL %.40q: use a duration such as 90s or 5m, or none", s)
 	}
 	return nil
 }
@@ -197,7 +194,7 @@ func (c *cli) send(r request) (*http.Response, error) {
 	})
 	out, err := http.NewRequestWithContext(ctx, r.method, c.baseURL()+r.path, bytes.NewReader(r.body))
 	if err != nil {
-		return nil, usageError{fmt.Errorf("address %q: %w", c.addr, err)}
+		return nil, usageError{fmt.Errorf("address %.80q: %w", c.addr, cmp.Or(errors.Unwrap(err), err))}
 	}
 	if r.body != nil {
 		out.Header.Set("Content-Type", "application/json")
@@ -207,13 +204,9 @@ func (c *cli) send(r request) (*http.Response, error) {
 	}
 	tokenFile := os.Getenv("IMDGO_TOKEN_FILE")
 	if tokenFile != "" {
-		text, err := textfile.Read(tokenFile)
+		token, err := readToken(tokenFile)
 		if err != nil {
-			return nil, fmt.Errorf("reading the token: %w", err)
-		}
-		token := strings.TrimSpace(string(text))
-		if strings.ContainsAny(token, "\r\n") {
-			return nil, fmt.Errorf("%s has several lines: it must contain only the token", tokenFile)
+			return nil, fmt.Errorf("reading IMDGO_TOKEN_FILE: %w", err)
 		}
 		out.Header.Set("Authorization", "Bearer "+token)
 	}
@@ -281,25 +274,9 @@ func (c *cli) unreachableError(r request, err error, connected bool) error {
 
 // newClient returns an HTTP client with the TLS settings from the environment.
 func newClient() (*http.Client, error) {
-	config := new(tls.Config)
-	if file := os.Getenv("IMDGO_CA"); file != "" {
-		pem, err := textfile.Read(file)
-		if err != nil {
-			return nil, fmt.Errorf("reading IMDGO_CA: %w", err)
-		}
-		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("IMDGO_CA: %s contains no certificate", file)
-		}
-	}
-	if file := os.Getenv("IMDGO_CERT"); file != "" {
-		chain, chainErr := textfile.Read(file)
-		key, keyErr := textfile.Read(os.Getenv("IMDGO_KEY"))
-		certificate, err := tls.X509KeyPair(chain, key)
-		if err := cmp.Or(chainErr, keyErr, err); err != nil {
-			return nil, fmt.Errorf("reading IMDGO_CERT and IMDGO_KEY: %w", err)
-		}
-		config.Certificates = []tls.Certificate{certificate}
+	config, err := readTLSConfig()
+	if err != nil {
+		return nil, err
 	}
 	// Following a redirect would turn a write into a GET, or send a value to another server.
 	noRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }

@@ -26,7 +26,7 @@ func (c *cli) completion(args []string) error {
 		script = fmt.Sprintf("# imdgo completion fish > ~/.config/fish/completions/imdgo.fish\n%s\n",
 			strings.Join(fish, "\n"))
 	default:
-		return usageError{fmt.Errorf("unknown shell %q: use bash, zsh or fish", args[0])}
+		return usageError{fmt.Errorf("unknown shell %.40q: use bash, zsh or fish", args[0])}
 	}
 	return c.stdout.write([]byte(script))
 }

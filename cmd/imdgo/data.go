@@ -132,7 +132,7 @@ func (c *cli) del(keys []string) (result error) {
 		case errors.As(err, &p) && p.exitCode() == exitNotFound:
 			result = exitError(c.report("del", err))
 		case err != nil && i > 0:
-			return fmt.Errorf("deleting %q, after %d of %d keys: %w", key, i, len(keys), err)
+			return fmt.Errorf("deleting %.80q, after %d of %d keys: %w", key, i, len(keys), err)
 		case err != nil:
 			return err
 		}

@@ -149,6 +149,52 @@ func TestInvalidate(t *testing.T) {
 	}
 }
 
+// A shell leaves a carriage return on each line of a script from Windows.
+func TestCarriageReturnIsRefused(t *testing.T) {
+	c := newShop(t)
+	serve(t, c)
+	for _, args := range [][]string{
+		{"invalidate-tags", "product/7\r"},
+		{"del", "greeting", "other\r"},
+		{"set", "greeting\r"},
+		{"keys", "-prefix", "g\r"},
+		{"del", "greeting", "-m", "pages\r"},
+	} {
+		code, _, stderr := command(t, "x", args...)
+		if code != exitUsage || !strings.Contains(stderr, "carriage return") {
+			t.Errorf("imdgo %q: exit code %d, stderr %q; want a usage error with the cause", args, code, stderr)
+		}
+	}
+	wantOutput(t, "get greeting", exitOK, "hello", "")
+	mustRun(t, "", "set", "escaped:a%0D", "b\r")
+	if v, _ := c.Get("a\r"); v != "b\r" {
+		t.Errorf("the escaped key has the value %q, want it unchanged", v)
+	}
+}
+
+func TestTextDoesNotReplaceABooleanByMistake(t *testing.T) {
+	c := newShop(t)
+	serve(t, c)
+	check(t, c.Set("checkout", true))
+	wantOutput(t, "set checkout False", exitUsage, "", "-text")
+	wantOutput(t, "set checkout False -text", exitOK, "", "")
+	if v, _ := c.Get("checkout"); v != "False" {
+		t.Errorf("got %#v, want the text", v)
+	}
+}
+
+func TestUsageErrorsQuoteAtMostALine(t *testing.T) {
+	serve(t, newShop(t))
+	long := strings.Repeat("x", 2000)
+	lines := []string{"*", "status *", "get -*", "set -ttl * k v", "expire k *", "completion *", "remove *"}
+	for _, line := range lines {
+		_, _, stderr := command(t, "", strings.Fields(strings.ReplaceAll(line, "*", long))...)
+		if stderr == "" || len(stderr) > 300 {
+			t.Errorf("imdgo %s: the error has %d bytes: %.200s", line, len(stderr), stderr)
+		}
+	}
+}
+
 func TestInvalidateReportsPendingRemoval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, api := startCluster(t, loseQuorum)

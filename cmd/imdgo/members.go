@@ -42,7 +42,7 @@ func (r memberList) find(name string) (string, error) {
 	if len(found) != 1 {
 		return "", &problem{
 			Type: typeNotFound,
-			Detail: fmt.Sprintf("%q matches %d members, but must match exactly one of %s", name, len(found),
+			Detail: fmt.Sprintf("%.80q matches %d members, but must match exactly one of %s", name, len(found),
 				strings.Join(names, ", ")),
 		}
 	}
@@ -88,7 +88,7 @@ func (c *cli) recover(args []string) error {
 		all.Members = append(all.Members, openapi.Member{NodeID: s.NodeID})
 	}
 	if id, _ := all.find(args[0]); id != s.NodeID {
-		return usageError{fmt.Errorf("the member at %s is %s, not %s", c.addr, all.name(s.NodeID), args[0])}
+		return usageError{fmt.Errorf("the member at %s is %s, not %.80s", c.addr, all.name(s.NodeID), args[0])}
 	}
 	header := map[string]string{"X-Imdgo-Confirm": s.NodeID}
 	return c.finishWrite(c.do(request{method: http.MethodPost, path: "/v1/recover", header: header, isWrite: true},

@@ -32,7 +32,7 @@ const (
 	readablePollInterval = 10 * time.Millisecond
 	// borrowTime is how long watchers have to read the expirations that exceed the limit of the change logs.
 	borrowTime = 5 * time.Second
-	// outageInterval is how often watchers are resynced in an outage, in which entries expire without a change.
+	// outageInterval is how often watchers are resynced while an outage lasts.
 	outageInterval = 5 * time.Second
 )
 
@@ -204,7 +204,8 @@ func (d *dispatcher) schedule(w *Watcher) (ready bool) {
 func (d *dispatcher) run(ctx context.Context) {
 	defer close(d.stopped)
 	var trim <-chan time.Time // fires when the changes before trimEnd may be dropped
-	var trimEnd, outage uint64
+	var trimEnd uint64
+	var outage uint64 // as of the last check
 	outageCheck := time.NewTicker(outageInterval)
 	defer outageCheck.Stop()
 	start := time.Now()
@@ -318,24 +319,29 @@ func (d *dispatcher) checkExtensions() {
 		d.resync(d.wholeMap)
 	}
 	if anyKey {
-		for _, watchers := range d.byKey {
-			d.resync(watchers)
-		}
+		d.resyncKeys()
 	}
 }
 
-// checkOutage resyncs all watchers if the previous outage still lasts, and returns the current one.
+// checkOutage resyncs all watchers if the previous outage still lasts, and returns the current one. Without a leader,
+// nobody removes the entries that expire, so a consumer would otherwise keep what Get no longer finds.
 func (d *dispatcher) checkOutage(previous uint64) uint64 {
 	outage := d.Outage()
-	if outage != 0 && outage == previous {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.resync(d.wholeMap)
-		for _, watchers := range d.byKey {
-			d.resync(watchers)
-		}
+	if outage == 0 || outage != previous {
+		return outage
 	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.resync(d.wholeMap)
+	d.resyncKeys()
 	return outage
+}
+
+// resyncKeys resyncs all watchers of specific keys. The caller holds mu.
+func (d *dispatcher) resyncKeys() {
+	for _, watchers := range d.byKey {
+		d.resync(watchers)
+	}
 }
 
 // resync schedules an empty batch for each watcher, which tells its consumer that changes may have been
@@ -355,9 +361,7 @@ func (d *dispatcher) route(latest *fsm.Changes) (changed bool) {
 	switch {
 	case len(d.byKey) == 0:
 	case from < latest.First:
-		for _, all := range d.byKey {
-			d.resync(all)
-		}
+		d.resyncKeys()
 	default:
 		for i, c := range latest.List[from-latest.First:] {
 			for w := range d.byKey[c.Entry.Key()] {

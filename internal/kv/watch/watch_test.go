@@ -22,6 +22,7 @@ type fixture struct {
 	table      *fsm.Table
 	registry   *Registry
 	unreadable atomic.Bool
+	outage     atomic.Uint64
 	now        atomic.Int64 // the cluster time that IsExpired compares with
 	sequence   uint64
 }
@@ -31,7 +32,7 @@ func newFixture(t testing.TB) *fixture {
 	r.Balancer.LimitChanges(1 << 20)
 	r.table = r.Table(target.Name)
 	r.registry = &Registry{Closing: t.Context(), Start: func(f func()) bool { go f(); return true }}
-	r.registry.Outage = func() uint64 { return 0 }
+	r.registry.Outage = r.outage.Load
 	r.registry.Readable = func() error {
 		if r.unreadable.Load() {
 			return errors.New("node is not readable")
@@ -102,6 +103,24 @@ func TestWatcherGetsTheChangesSinceItsLastBatch(t *testing.T) {
 		r.set("a", 1)
 		all("[a]")
 		one("nothing")
+	})
+}
+
+func TestWatchersAreResyncedWhileAnOutageLasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		all, one := r.watch(), r.watch("a")
+		all("[]")
+		one("[]")
+		for _, step := range []struct {
+			outage uint64
+			want   string
+		}{{1, "nothing"}, {2, "nothing"}, {2, "[]"}, {2, "[]"}, {0, "nothing"}, {0, "nothing"}} {
+			r.outage.Store(step.outage)
+			time.Sleep(outageInterval)
+			all(step.want)
+			one(step.want)
+		}
 	})
 }
 
