@@ -88,6 +88,12 @@ func (c *currentMember) admit(id transport.ClusterID, sender transport.Incarnati
 	return m != nil && m.Admit(id, sender)
 }
 
+// isMember reports whether a node is in this node's configuration.
+func (c *currentMember) isMember(id transport.NodeID) bool {
+	m := c.Load()
+	return m != nil && m.IsMember(id)
+}
+
 // isKnownServer reports whether server belongs to the cluster; see [group.Config.IsMember].
 func (c *currentMember) isKnownServer(ctx context.Context, server transport.NodeID, mayQuery bool) bool {
 	m := c.Load()

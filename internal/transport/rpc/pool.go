@@ -43,6 +43,9 @@ type Config struct {
 	Dial func(ctx context.Context, addr string, transfer bool) (net.Conn, transport.Incarnation, error)
 	// DialAt, if not nil, is like Dial, but reaches the named node at the given IP address; see [sighting].
 	DialAt func(ctx context.Context, name, addr string, transfer bool) (net.Conn, transport.Incarnation, error)
+	// IsMember, if not nil, reports whether a node may be dialed back at the IP address from which it requests that.
+	// Any other must show that its name leads to it.
+	IsMember func(transport.NodeID) bool
 	// Verify checks that the peer on nc may claim the address addr. If it is nil, any peer may claim any
 	// address.
 	Verify func(nc net.Conn, addr string) error
@@ -334,6 +337,9 @@ func (p *Pool) Serve(nc net.Conn, remote transport.Incarnation) {
 		c, _ := pr.connection()
 		if c == nil || c.remote != from {
 			p.reportContact(from)
+		}
+		if p.cfg.IsMember != nil && p.cfg.IsMember(from.ID()) { // two followers may never have been connected
+			p.recordAccepted(nc, addr, remote)
 		}
 		pr.redial(from, other.prevConnSeq)
 		return

@@ -75,6 +75,34 @@ func TestSightingReachesNode(t *testing.T) {
 	})
 }
 
+// a and b have never been connected, and the name of b leads nowhere. Only a may open their connection.
+func TestSightingDialsBackOnlyMembers(t *testing.T) {
+	for _, isMember := range []bool{false, true} {
+		inBubble(t, func(t *testing.T, n *network) {
+			a := n.add(t, "a:1", func(cfg *Config) {
+				cfg.IsMember = func(transport.NodeID) bool { return isMember }
+				cfg.Dial = func(context.Context, string, bool) (net.Conn, transport.Incarnation, error) {
+					return nil, 0, errNoSuchHost
+				}
+				cfg.DialAt = func(_ context.Context, to, _ string, _ bool) (net.Conn, transport.Incarnation, error) {
+					nc, remote, err := n.dial(cfg.Self, to, false)
+					return addressedConn{nc}, remote, err
+				}
+			})
+			b := n.add(t, "b:1", func(cfg *Config) {
+				cfg.Dial = func(context.Context, string, bool) (net.Conn, transport.Incarnation, error) {
+					near, far := net.Pipe()
+					go a.Serve(addressedConn{far}, cfg.Self)
+					return near, a.incarnation, nil
+				}
+			})
+			if err := b.Ping(t.Context(), "a:1"); (err == nil) != isMember {
+				t.Errorf("member = %t: Ping() = %v", isMember, err)
+			}
+		})
+	}
+}
+
 // Pods with host names come and go around a member that stays.
 func TestSightingOfPeerOutlastsOthers(t *testing.T) {
 	inBubble(t, func(t *testing.T, n *network) {
