@@ -18,16 +18,20 @@ func (*pooledContext) Deadline() (time.Time, bool) { return time.Time{}, false }
 func (*pooledContext) Done() <-chan struct{}       { return nil }
 func (*pooledContext) Err() error                  { return nil }
 
-// A wrappedContext never changes.
-type wrappedContext struct {
-	context.Context //nolint:containedctx // it is a context
-}
-
 func (c *pooledContext) Value(key any) any {
 	if key == (pooledKey{}) {
 		return int(c.tenant.Load())
 	}
 	return nil
+}
+
+// A wrappedContext never changes.
+type wrappedContext struct{ context.Context }
+
+// A cyclicContext holds a context that is derived from it.
+type cyclicContext struct {
+	pooledContext
+	child context.Context
 }
 
 // loadTenant asks for its tenant after a first query.
@@ -62,6 +66,40 @@ func TestLoadDoesNotReadAReusedContext(t *testing.T) {
 		f.wantStored(m, 2, 0)
 		f.wantStored(inner, 2, 0)
 		f.wantStored(m, 3, 3) // it has asked for no value
+		f.equal("warnings", f.log.count("event=load_context_reused map=m"), 1)
+	})
+}
+
+// The nested call ignores the cancellation of the outer load, so it is still waiting when its own load is canceled.
+func TestNestedLoadWithoutItsValuesFailsOnlyItsCaller(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m, inner := f.replicated(0, "m"), f.replicated(0, "inner")
+		var queries atomic.Int64
+		nestedErr := make(chan error, 1)
+		nested := func(ctx context.Context, key int) (int, error) {
+			v, err := inner.GetOrLoad(context.WithoutCancel(ctx), key, func(ctx context.Context, key int) (int, error) {
+				queries.Add(1)
+				return loadTenant(ctx, key)
+			})
+			nestedErr <- err
+			return v, err
+		}
+		f.giveUp(new(pooledContext), m, 1, nested)
+		f.start(inner, 1, returning(7, 0)).want(7)
+		f.wantErr(<-nestedErr, context.Canceled)
+		f.equal("queries", queries.Load(), 1)
+	})
+}
+
+func TestContextThatRefersToItselfCountsAsReused(t *testing.T) {
+	run(t, 1, func(f *fixture) {
+		m := f.replicated(0, "m")
+		request := new(cyclicContext)
+		request.tenant.Store(1)
+		request.child = context.WithoutCancel(request)
+		f.giveUp(request, m, 1, loadTenant)
+		time.Sleep(2 * time.Second)
+		f.wantStored(m, 1, 0)
 	})
 }
 
