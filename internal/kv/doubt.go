@@ -42,7 +42,7 @@ func (m *Map) InDoubt(s *Shard, key string, stored int64) bool {
 	return m.Store.node.Expired(m.doubtFrom(s, key, stored))
 }
 
-// TimeInDoubt returns for how long [Map.InDoubt] has been true. It must be true now.
+// TimeInDoubt returns for how long [Map.InDoubt] has been true. The result is negative if it is false.
 func (m *Map) TimeInDoubt(s *Shard, key string, stored int64) time.Duration {
 	return -m.Store.node.Remaining(m.doubtFrom(s, key, stored))
 }

@@ -11,7 +11,7 @@ const (
 
 	// revalidated is set if the source had the same value. The bits below it tell when.
 	revalidated = 1 << 20
-	// Otherwise, failed is set if the source returned an error, and lasting if it has done so for long. The bits below
+	// Otherwise, failed is set if the source returned an error, and lasting too if it has kept doing so. The bits below
 	// them tell when.
 	failed  = 1 << 19
 	lasting = 1 << 18
@@ -45,8 +45,10 @@ func (v Validation) Failure(latest int64) (second int64, isLasting, ok bool) {
 func (v Validation) isFailure() bool { return v&(revalidated|failed) == failed }
 
 // Validation returns the validation of the entry's current value.
-func (e *Entry) Validation() Validation {
-	return Validation(e.localBits.Load() & validationBits >> validationShift)
+func (e *Entry) Validation() Validation { return validationOf(e.localBits.Load()) }
+
+func validationOf(localBits uint32) Validation {
+	return Validation(localBits & validationBits >> validationShift)
 }
 
 // SetValidation sets the validation of the value with the given version, unless that value has been replaced. Readers
@@ -57,7 +59,7 @@ func (e *Entry) SetValidation(version uint64, v Validation) {
 			return
 		}
 		old := e.localBits.Load()
-		if v.isFailure() && Validation(old&validationBits>>validationShift) == Superseded {
+		if v.isFailure() && validationOf(old) == Superseded {
 			return
 		}
 		isSet = e.localBits.CompareAndSwap(old, old&^validationBits|uint32(v)<<validationShift)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
 var errRevoked = errors.New("token is revoked")
@@ -90,6 +91,47 @@ func TestManyFallbacksEndAtOnce(t *testing.T) {
 		f.equal("fallbacks before a success", accepted(), len(keys))
 		f.succeed(m, 100)
 		f.equal("fallbacks after it", accepted(), 0)
+	})
+}
+
+// The source has worked until just before the outage, and the revoked token has been refused since before it.
+func TestTotalOutageFailsNoCachedRead(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		const revoked, suspect, loadedAfterCrash = 1, 2, 99
+		m := f.replicated(0, "m")
+		f.makeOverdue(m)
+		f.wantFallback(m, errRevoked)
+		f.start(m, suspect, failing(quick, errRefused).load).want(1)
+		f.succeed(m, loadedAfterCrash)
+		time.Sleep(overAMinute)
+		f.wantFallback(m, errRevoked)
+		f.succeed(m, 100)
+
+		down := failing(quick, errRefused)
+		for round := range testtier.Pick(3, 12) {
+			f.start(m, revoked, down.load).wantErr(errRefused)
+			for _, key := range []int{suspect, 3, loadedAfterCrash} {
+				f.start(m, key, down.load).want(1)
+				f.start(batchingMap{m}, key, down.load).want(1)
+			}
+			if round == 1 { // the entries that were loaded after the first crash become overdue too
+				f.cluster.Kill(f.nodes[1].Name)
+				f.cluster.Start(f.nodes[1].Name)
+			}
+			time.Sleep(time.Duration(1+round) * overAMinute)
+		}
+	})
+}
+
+func TestMapWithRefreshAfterKeepsItsFallbacks(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.replicated(0, "m", imdgo.TTL(2*time.Hour), imdgo.RefreshAfter(time.Hour))
+		f.makeOverdue(m)
+		for i := range 3 {
+			f.wantFallback(m, errRevoked)
+			f.succeed(m, 100+i)
+			time.Sleep(overAMinute)
+		}
 	})
 }
 
