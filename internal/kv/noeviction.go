@@ -4,6 +4,16 @@ import "github.com/inelpandzic/imdgo/internal/encoding/command"
 
 // This file tells whether there are entries that nothing can reload, such as sessions.
 
+// noteNoEvictionMap records that this process has opened a map with the policy NoEviction.
+func (s *Store) noteNoEvictionMap(name string, hasTags bool) {
+	s.hasNoEvictionMap.Store(true)
+	if hasTags {
+		s.hasTaggedSessions.Store(true)
+	} else {
+		s.untaggedMaps.Store(name, nil)
+	}
+}
+
 // HasNoEvictionMap reports whether this process has opened a map with the policy NoEviction.
 func (s *Store) HasNoEvictionMap() bool { return s.hasNoEvictionMap.Load() }
 
