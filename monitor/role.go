@@ -1,7 +1,6 @@
 package monitor
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -41,7 +40,7 @@ func (r Role) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 func (r *Role) UnmarshalText(text []byte) error {
 	i := slices.Index(roleNames, string(text))
 	if i < 0 {
-		return fmt.Errorf("%w: role %q: must be one of %q", errs.ErrInvalid, text, roleNames)
+		return errs.Invalidf("role %q: must be one of %q", text, roleNames)
 	}
 	*r = Role(i)
 	return nil

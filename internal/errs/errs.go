@@ -56,7 +56,7 @@ var ErrGoexit = Invalidf("callback called runtime.Goexit, for example through t.
 
 // Invalidf returns an error that wraps [ErrInvalid] and the formatted cause.
 func Invalidf(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", ErrInvalid, fmt.Errorf(format, args...))
+	return Shorten(fmt.Errorf("%w: %w", ErrInvalid, fmt.Errorf(format, args...)))
 }
 
 // Wrap prefixes err with the operation and, if it is not empty, the map name. It returns nil if err
@@ -66,12 +66,12 @@ func Wrap(operation, mapName string, err error) error {
 		return nil
 	}
 	if mapName == "" {
-		return fmt.Errorf("%s: %w", operation, err)
+		return Shorten(fmt.Errorf("%s: %w", operation, err))
 	}
 	if !strings.Contains(operation, " ") {
-		return fmt.Errorf("%s map %q: %w", operation, mapName, err)
+		return Shorten(fmt.Errorf("%s map %q: %w", operation, mapName, err))
 	}
-	return fmt.Errorf("%s in map %q: %w", operation, mapName, err)
+	return Shorten(fmt.Errorf("%s in map %q: %w", operation, mapName, err))
 }
 
 // WithContext is [WithCause] with the error of ctx.
