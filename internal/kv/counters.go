@@ -25,6 +25,7 @@ type Counters struct {
 
 	Mismatches   counter                  // foreign values that reads and updates have found
 	LastMismatch atomic.Pointer[Mismatch] // the latest such value; updated at most about once a second
+	LastRename   atomic.Pointer[Rename]   // likewise for a value in which a field seems to have been renamed
 }
 
 // CountRead counts a lookup of GetOrLoad that found no usable entry in the map. hit reports whether the
