@@ -6,7 +6,6 @@ import (
 	"errors"
 	"math"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 	"unsafe"
@@ -58,55 +57,52 @@ func (l *Loads) Add(start time.Time, err error) {
 	}
 }
 
-// CounterSet holds the counters of every map that this process opened. It never shrinks.
+// Totals are the counts that also exist for the whole cache. They do not decrease when a map is dropped.
+type Totals struct{ Hits, Misses, Discarded, StoreErrors, Skipped uint64 }
+
+func (c *Counters) totals() Totals {
+	return Totals{c.Hits.Total(), c.Misses.Total(), c.Discarded.Load(), c.StoreErrors.Load(), c.Skipped.Load()}
+}
+
+func (t *Totals) add(other Totals) {
+	t.Hits += other.Hits
+	t.Misses += other.Misses
+	t.Discarded += other.Discarded
+	t.StoreErrors += other.StoreErrors
+	t.Skipped += other.Skipped
+}
+
+// CounterSet holds the counters of the maps that this process has opened; see [recordSet].
 type CounterSet struct {
-	mu     sync.Mutex // guards byName
-	byName map[string]*Counters
-	Failed [numFailureReasons]atomic.Uint64 // failed writes, indexed by FailureReason
+	records recordSet
+	Failed  [numFailureReasons]atomic.Uint64 // failed writes, indexed by FailureReason
 	// Invalidations counts the keys, tags and whole maps that were invalidated through this node, also by clients.
 	Invalidations atomic.Uint64
 }
 
 // getOrCreate returns the counters of a map, and creates them if necessary.
-func (s *CounterSet) getOrCreate(name string) *Counters {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.byName == nil {
-		s.byName = make(map[string]*Counters)
-	}
-	if s.byName[name] == nil {
-		s.byName[name] = &Counters{Name: name}
-	}
-	return s.byName[name]
-}
+func (s *CounterSet) getOrCreate(name string) *Counters { return &s.records.get(name).counters }
 
-// Find returns the counters of a map, or nil if this process has not opened it.
+// Find returns the counters of a map, or nil if there are none.
 func (s *CounterSet) Find(name string) *Counters {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.byName[name]
+	r := s.records.find(name)
+	if r == nil {
+		return nil
+	}
+	return &r.counters
 }
 
 // All returns the counters of all maps, sorted by name.
-func (s *CounterSet) All() []*Counters {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var all []*Counters
-	for _, m := range s.byName {
-		all = append(all, m)
+func (s *CounterSet) All() (all []*Counters) {
+	for _, r := range s.records.sweep() {
+		all = append(all, &r.counters)
 	}
 	slices.SortFunc(all, func(a, b *Counters) int { return cmp.Compare(a.Name, b.Name) })
 	return all
 }
 
-// Reads returns the number of hits and misses in all maps on this node.
-func (s *CounterSet) Reads() (hits, misses uint64) {
-	for _, m := range s.All() {
-		hits += m.Hits.Total()
-		misses += m.Misses.Total()
-	}
-	return hits, misses
-}
+// Totals returns the sums for all maps on this node.
+func (s *CounterSet) Totals() Totals { return s.records.totals() }
 
 // FailureReason classifies a failed write.
 type FailureReason int

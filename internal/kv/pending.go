@@ -11,8 +11,8 @@ import (
 
 // HasPendingStores reports whether this node is storing a loaded value of any map.
 func (s *Store) HasPendingStores() bool {
-	for _, shared := range s.shared.Range {
-		if shared.(*Shared).PendingStores.Load() != 0 {
+	for _, r := range s.Counters.records.sweep() {
+		if r.shared.PendingStores.Load() != 0 {
 			return true
 		}
 	}

@@ -135,7 +135,7 @@ func (s *Status) Stop() {
 func (s *Status) Stats() Stats {
 	defer panics.Catch(s.store.Fail)
 	n := s.node.Monitor.Stats()
-	hits, misses := s.counters.Reads()
+	totals := s.counters.Totals()
 	stats := Stats{
 		ClusterName:  cmp.Or(s.config.Cluster, transport.DefaultClusterName),
 		NodeID:       n.ID,
@@ -148,17 +148,15 @@ func (s *Status) Stats() Stats {
 		BudgetNodeID: n.BudgetMember,
 		LogBytes:     n.Log,
 		DecodedBytes: n.Decoded,
-		Hits:         hits,
-		Misses:       misses,
+		Hits:         totals.Hits,
+		Misses:       totals.Misses,
 		Evictions:    n.Evictions,
 		Expirations:  n.Expirations,
 
+		LoadStoreErrors:    totals.StoreErrors,
+		SkippedStores:      totals.Skipped,
+		DiscardedLoads:     totals.Discarded,
 		RefusedConnections: n.TLSRejections,
-	}
-	for _, u := range s.counters.All() {
-		stats.LoadStoreErrors += u.StoreErrors.Load()
-		stats.SkippedStores += u.Skipped.Load()
-		stats.DiscardedLoads += u.Discarded.Load()
 	}
 	stats.PendingInvalidations, _ = s.store.PendingInvalidations()
 	if lost := n.LostQuorum; lost != nil {

@@ -173,7 +173,7 @@ func (d *Distribution) Merge(other Distribution) {
 func (d *Distribution) Since(earlier Distribution) Distribution {
 	since := Distribution{Bounds: d.Bounds, Counts: append([]uint64(nil), d.Counts...), Sum: d.Sum - earlier.Sum}
 	for i, c := range earlier.Counts {
-		since.Counts[i] -= c
+		since.Counts[i] -= min(c, since.Counts[i]) // a sum decreases when a map is dropped
 	}
 	return since
 }

@@ -1,0 +1,63 @@
+package kv
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+)
+
+// Suppose that a program opens a map for each of 20,000 tenants. Even an empty map takes memory, which the budget does
+// not cover, so the process would grow by over 500 MiB without any error. So new maps are refused once that memory
+// alone would exceed the budget.
+//
+// A refusal must never keep a program from its entries. So it concerns only a map that is known not to exist.
+
+const (
+	// mapCost is the memory of a replicated map with one small entry, in bytes. TestMapsBeyondTheBudgetAreRefused
+	// measures it.
+	mapCost = 28 << 10
+	// minMaps is the number of maps that a process can open with any budget, and however many the cluster has.
+	minMaps = 1000
+	// maxCatchUpWait is how long opening a map at the limit waits to learn of the newest maps.
+	maxCatchUpWait = time.Second
+)
+
+// checkMapLimit returns ErrFull if the named map is new, and this process has no memory for it.
+func (s *Store) checkMapLimit(name string) error {
+	if s.knowsMap(name) || !s.isAtMapLimit() {
+		return nil
+	}
+	s.Counters.records.sweep() // maps may have been dropped
+	if !s.isAtMapLimit() || !s.catchUpOnMaps() || s.knowsMap(name) {
+		return nil
+	}
+	return fmt.Errorf("%w: there are %d maps, whose fixed cost of %d KiB each fills the memory budget: use one map "+
+		"with the tenant in the key, drop unused maps, or raise the budget", errs.ErrFull, s.numMaps(), mapCost>>10)
+}
+
+// knowsMap reports whether this node holds a map, or this process has it open.
+func (s *Store) knowsMap(name string) bool {
+	return s.Counters.records.isInUse(name) || s.node.Find(name) != nil
+}
+
+func (s *Store) isAtMapLimit() bool {
+	return s.Counters.records.numInUse() >= minMaps && int64(s.numMaps()+1)*mapCost > s.node.MemoryBudget()
+}
+
+// numMaps returns an upper bound for the number of times that this process pays mapCost. It pays one part for each map
+// that it has open, and the other for each that exists.
+func (s *Store) numMaps() int {
+	return max(s.Counters.records.numInUse(), s.node.MetadataState().NumMaps())
+}
+
+// catchUpOnMaps waits until this node holds all maps that exist, and reports whether it does.
+func (s *Store) catchUpOnMaps() bool {
+	if s.IsClient() || s.checkServing() != nil || s.node.Outage() != 0 {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(s.closing, maxCatchUpWait)
+	defer cancel()
+	return s.node.Reads.Barrier(ctx) == nil
+}
