@@ -1,5 +1,5 @@
-// Package frameworks runs imdgo behind web frameworks that reuse the memory of a request: Gin its context, and Fiber
-// its strings. It also runs the session store with scs itself.
+// Package frameworks runs imdgo behind web frameworks that reuse the memory of a request: both Gin and Fiber their
+// contexts, and Fiber its strings. It also runs the session store with scs itself.
 package frameworks
 
 import (
@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -101,7 +102,8 @@ func startGin(t *testing.T, s *service) (url string) {
 func startFiber(t *testing.T, s *service) (url string) {
 	app := fiber.New()
 	app.All("/:map/:user", func(c fiber.Ctx) error {
-		ctx, cancel := context.WithTimeout(c.Context(), requestTimeout)
+		c.Locals("user", strings.Clone(c.Params("user")))
+		ctx, cancel := context.WithTimeout(c, requestTimeout)
 		defer cancel()
 		status, body := s.serve(ctx, c.Method(), c.Params("map"), c.Params("user"))
 		return c.Status(status).SendString(body)
