@@ -108,9 +108,8 @@ func TestOversizedValueLeavesTheRestOfItsBatchCached(t *testing.T) {
 	c := newSingleNode(t, imdgo.WithMaxValueSize(100))
 	m := open[string, any](t, c, "m")
 	rows := map[string]any{"large": strings.Repeat("x", 101), "small": "x"}
-	got, err := m.GetOrLoadMany(ctx, []string{"large", "small"}, func(context.Context, []string) (map[string]any, error) {
-		return rows, nil
-	})
+	load := func(context.Context, []string) (map[string]any, error) { return rows, nil }
+	got, err := m.GetOrLoadMany(ctx, []string{"large", "small"}, load)
 	wantResults(t, result(got, err), result(rows, nil))
 	eventually(t, "the small value is cached", func() bool { return m.Len() == 1 })
 }
