@@ -17,7 +17,7 @@ import (
 const (
 	// mapCost is the memory of a replicated map with one small entry, in bytes. TestMapsBeyondTheBudgetAreRefused
 	// measures it.
-	mapCost = 28 << 10
+	mapCost = 25 << 10
 	// minMaps is the number of maps that a process can open with any budget, and however many the cluster has.
 	minMaps = 1000
 	// maxCatchUpWait is how long opening a map at the limit waits to learn of the newest maps.

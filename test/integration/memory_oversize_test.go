@@ -87,20 +87,22 @@ func TestOversizedValuesTakeLittleMemory(t *testing.T) {
 func TestBatchIsEncodedOnlyAsFarAsItCanBeStored(t *testing.T) {
 	testtier.Long(t)
 	skipUnderRace(t)
-	log := new(lockedBuffer)
-	c := newSingleNode(t, imdgo.WithMemoryBytes(32<<20), imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
-	m := open[string, []byte](t, c, "documents")
-	keys := manyKeys("k", 1000)
-	document := make([]byte, 500<<10)
-	wantAllocatedAtMost(t, "a batch of 500 MB", 200, func() {
-		got, err := m.GetOrLoadMany(ctx, keys, loadEach(document))
-		ok(t, err)
-		for _, k := range keys {
-			wantResults(t, result(len(got[k])), result(len(document)))
-		}
+	synctest.Test(t, func(t *testing.T) {
+		log := new(lockedBuffer)
+		logger := imdgo.WithLogger(slog.New(slog.NewTextHandler(log, nil)))
+		m := open[string, []byte](t, newSingleNode(t, imdgo.WithMemoryBytes(32<<20), logger), "documents")
+		keys := manyKeys("k", 1000)
+		document := make([]byte, 500<<10)
+		wantAllocatedAtMost(t, "a batch of 500 MB", 200, func() {
+			got, err := m.GetOrLoadMany(ctx, keys, loadEach(document))
+			ok(t, err)
+			for _, k := range keys {
+				wantResults(t, result(len(got[k])), result(len(document)))
+			}
+		})
+		eventually(t, "the log names the remedy", func() bool { return log.count("pass fewer keys") == 1 })
+		eventually(t, "a part of the batch is cached", func() bool { return m.Len() > 0 })
 	})
-	eventually(t, "the log names the remedy", func() bool { return log.count("pass fewer keys") == 1 })
-	eventually(t, "a part of the batch is cached", func() bool { return m.Len() > 0 })
 }
 
 func TestOversizedValueLeavesTheRestOfItsBatchCached(t *testing.T) {
