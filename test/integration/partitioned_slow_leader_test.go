@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
@@ -18,15 +19,17 @@ func TestSlowLeaderDoesNotDeposeItsSuccessor(t *testing.T) {
 		slow := c.Nodes()[0] // the smallest ID is the first to campaign
 		ok(t, slow.Cache.Cluster().TransferLeadership(ctx, nodeAddr(slow.Cache)))
 		c.WaitReady()
+		slowLinks(c, 5*time.Millisecond) // or the successor's first heartbeat would arrive with its request for a vote
 		m := mapOn[int](t, c, slow.Name, "m")
 		ok(t, m.Set(ctx, "k", 1))
-		synctest.Wait() // the followers have the same log, so the first candidate wins
+		time.Sleep(50 * time.Millisecond) // the followers have the same log, so the first candidate wins
 		term := slow.Cache.Stats().Term
 
 		for _, n := range c.Followers() {
-			c.Delay(slow.Name, n.Name, 600*time.Millisecond)
+			c.Delay(slow.Name, n.Name, 800*time.Millisecond)
 		}
-		ok(t, m.Set(ctx, "k", 2))
+		time.Sleep(400 * time.Millisecond) // the next entry reaches the followers only after their election
+		wantErr(t, m.Set(within(t, 100*time.Millisecond), "k", 2), imdgo.ErrUnknownOutcome)
 		time.Sleep(3 * time.Second)
 		leader := c.Leader()
 		if elections := leader.Cache.Stats().Term - term; leader == slow || elections != 1 {
