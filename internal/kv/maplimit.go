@@ -18,7 +18,8 @@ const (
 	// mapCost is the memory of a replicated map with one small entry, in bytes. TestMapsBeyondTheBudgetAreRefused
 	// measures it.
 	mapCost = 25 << 10
-	// minMaps is the number of maps that a process can open with any budget, and however many the cluster has.
+	// minMaps is the number of maps that a process can open beside the default map, with any budget, and however many
+	// the cluster has.
 	minMaps = 1000
 	// maxCatchUpWait is how long opening a map at the limit waits to learn of the newest maps.
 	maxCatchUpWait = time.Second
@@ -43,7 +44,7 @@ func (s *Store) knowsMap(name string) bool {
 }
 
 func (s *Store) isAtMapLimit() bool {
-	return s.Counters.records.numInUse() >= minMaps && int64(s.numMaps()+1)*mapCost > s.node.MemoryBudget()
+	return s.Counters.records.numInUse() > minMaps && int64(s.numMaps()+1)*mapCost > s.node.MemoryBudget()
 }
 
 // numMaps returns an upper bound for the number of times that this process pays mapCost. It pays one part for each map

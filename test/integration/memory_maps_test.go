@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,15 +24,13 @@ func openTenantMap(c *imdgo.Cache, i int) error {
 	return err
 }
 
-// openTenantMaps opens the maps of the first n tenants, and with writes, creates them.
-func openTenantMaps(t *testing.T, c *imdgo.Cache, n int, writes bool) {
+// openTenantMaps opens the maps of the first n tenants.
+func openTenantMaps(t *testing.T, c *imdgo.Cache, n int) (maps []*imdgo.Map[string, int]) {
 	t.Helper()
 	for i := range n {
-		m := open[string, int](t, c, tenantMapName(i))
-		if writes {
-			ok(t, m.Set(ctx, "k", i))
-		}
+		maps = append(maps, open[string, int](t, c, tenantMapName(i)))
 	}
+	return maps
 }
 
 func TestOnlyAMapThatIsKnownToBeNewIsRefused(t *testing.T) {
@@ -39,7 +38,7 @@ func TestOnlyAMapThatIsKnownToBeNewIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(16<<20)))
 		leader, follower := c.Leader(), c.Followers()[0]
-		openTenantMaps(t, follower.Cache, 1000, false)
+		openTenantMaps(t, follower.Cache, 1000)
 		err := openTenantMap(follower.Cache, 1000)
 		wantErr(t, err, imdgo.ErrFull)
 		wantErrText(t, err, "one map with the tenant in the key")
@@ -58,7 +57,8 @@ func TestOnlyAMapThatIsKnownToBeNewIsRefused(t *testing.T) {
 		c.Isolate(follower.Name)
 		defer c.Heal()
 		ok(t, openTenantMap(follower.Cache, 1002))
-		wantFasterThan(t, time.Millisecond, func() { ok(t, openTenantMap(follower.Cache, 1002)) })
+		time.Sleep(5 * time.Second)
+		wantFasterThan(t, time.Millisecond, func() { ok(t, openTenantMap(follower.Cache, 1003)) })
 	})
 }
 
@@ -86,21 +86,24 @@ func TestStoredMapsOpenAfterARestartWithASmallerBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const stored = 3000
 		c := durableCluster(t, t.TempDir(), imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(128<<20)))
-		openTenantMaps(t, c.Leader().Cache, stored, true)
+		var writes sync.WaitGroup
+		for i, m := range openTenantMaps(t, c.Leader().Cache, stored) {
+			writes.Go(func() { wantErr(t, m.Set(ctx, "k", i), nil) })
+		}
+		writes.Wait()
 		for _, n := range c.Nodes() {
 			c.Stop(n.Name)
 		}
 		small := imdgo.WithMemoryBytes(16 << 20)
 		early := c.Start("n1", small).Cache
-		openTenantMaps(t, early, stored, false) // it has no cluster yet
+		openTenantMaps(t, early, stored) // it has no cluster yet
 		late := c.Start("n2", small).Cache
 		c.Start("n3", small)
 		c.WaitReady()
 		open[string, int](t, late, "new in this release")
-		openTenantMaps(t, late, stored, false)
 		for _, cache := range []*imdgo.Cache{early, late} {
-			for i := range stored {
-				wantResults(t, readLatest[int](open[string, int](t, cache, tenantMapName(i)), "k"), fmt.Sprint(i))
+			for i, m := range openTenantMaps(t, cache, stored) {
+				wantResults(t, result(m.Get("k")), result(i, true))
 			}
 			wantErr(t, openTenantMap(cache, stored), imdgo.ErrFull)
 		}
