@@ -33,7 +33,7 @@ func goldenMaps(t *testing.T, dir string) (*imdgo.Cache, *imdgo.Map[string, gold
 }
 
 // Every release must be able to start from a data directory of the first release: its identity, logs,
-// snapshots and placement table, and the partition of each key.
+// snapshots and placement table, and the partition of each key. test/compat/stored checks many more types of map.
 func TestGoldenDirectory(t *testing.T) {
 	testtier.Standard(t)
 	user := goldenUser{"Ada", time.Unix(1e9, 1).UTC()}

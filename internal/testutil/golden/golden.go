@@ -1,6 +1,7 @@
-// Package golden checks encodings against the bytes that earlier releases wrote. Each package's testdata/v1
-// directory holds those of protocol version 1, and is frozen from v1.0.0. To record the file of a new message or
-// format in the next release's directory:
+// Package golden checks encodings against the bytes that earlier releases wrote. The main branch counts as
+// released, so a golden file never changes. Each package's testdata/v1 directory holds those of format version 1.
+// Besides messages, logs and snapshots, the formats include fingerprints, the encodings of keys and values, the hashes
+// of tags and the partition of a key. To record the file of a new message or format in the next set:
 //
 //	go test ./internal/transport/rpc -run Golden -record-golden
 package golden
@@ -24,9 +25,11 @@ import (
 
 var record = flag.Bool("record-golden", false, "write the golden files that are missing")
 
-const advice = "this changes a format, which is allowed only before v1.0.0; see docs/design/protocol-versions.md"
+const advice = "this changes a format, and formats are frozen: undo the change, or make it in a new protocol " +
+	"version; see docs/design/protocol-versions.md"
 
-// unreleased is the directory in testdata that receives new golden files. See docs/design/publishing.md.
+// unreleased is the directory in testdata that receives new golden files. The change that adds them also freezes that
+// directory in test/system/lint, and advances this constant.
 const unreleased = "v1.1"
 
 // Path returns the path of a golden file of protocol version 1 of the package in dir.
