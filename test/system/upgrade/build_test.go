@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -28,10 +29,24 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// release is a build of the node.
+// release is a build of the node, with the settings that it is deployed with.
 type release struct {
 	name    string
 	program func() (path string, err error)
+	flags   []string
+	secret  string // the value of IMDGO_SECRET
+}
+
+// with returns r with additional flags of the node.
+func (r release) with(flags ...string) release {
+	r.flags = slices.Concat(r.flags, flags)
+	return r
+}
+
+// withVariable returns r with a secret in its environment.
+func (r release) withVariable() release {
+	r.secret = "7d1e40b9c2a6f8355be09d47a3c1f6e28b74d05a9e3c62f1" // of these tests only
+	return r
 }
 
 var (
@@ -43,7 +58,7 @@ func checkout() (string, error) { return root, nil }
 
 // build returns a release that is built on first use. source returns the directory to build from.
 func build(name string, source func() (string, error), flags ...string) release {
-	return release{name, sync.OnceValues(func() (string, error) {
+	return release{name: name, program: sync.OnceValues(func() (string, error) {
 		dir, err := source()
 		if err != nil {
 			return "", err
@@ -55,18 +70,24 @@ func build(name string, source func() (string, error), flags ...string) release 
 	})}
 }
 
-// tagged returns the release at a tag or a commit of the repository.
-func tagged(ref string) release {
-	return build(ref, func() (string, error) {
-		dir, err := os.MkdirTemp(programs, "source")
-		if err == nil {
-			_, err = run(root, "git", "archive", "-o", dir+".tar", ref)
-		}
-		if err == nil {
-			_, err = run(dir, "tar", "-xf", dir+".tar")
-		}
-		return dir, err
-	})
+// export copies a tag or a commit of the repository to a new directory. It adds the checkout's node, so that the same
+// program runs on both versions of imdgo, as a user's does.
+func export(ref string) (dir string, err error) {
+	dir, err = os.MkdirTemp(programs, "source")
+	if err != nil {
+		return "", err
+	}
+	if _, err := run(root, "git", "archive", "-o", dir+".tar", ref); err != nil {
+		return "", err
+	}
+	if _, err := run(dir, "tar", "-xf", dir+".tar"); err != nil {
+		return "", err
+	}
+	node := filepath.Join(dir, "test", "system", "upgrade", "node")
+	if err := os.RemoveAll(node); err != nil {
+		return "", err
+	}
+	return dir, os.CopyFS(node, os.DirFS("node"))
 }
 
 func run(dir, program string, args ...string) (string, error) {

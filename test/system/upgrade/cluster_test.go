@@ -3,7 +3,9 @@ package upgrade
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,6 +17,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/subprocess"
+	"github.com/inelpandzic/imdgo/internal/testutil/testnet"
 )
 
 const (
@@ -28,8 +31,10 @@ const (
 type cluster struct {
 	t     *testing.T
 	nodes []*node
+	disk  string            // holds the data directories
 	log   subprocess.Output // of all processes
 	keys  atomic.Int64      // the number of attempted writes
+	hosts *testnet.Network  // nil if all nodes are on the loopback interface
 
 	mu           sync.Mutex // guards acknowledged
 	acknowledged []string
@@ -51,15 +56,14 @@ var raftLogLines = regexp.MustCompile(`.*logger=imdgo.raft .*\n`)
 
 // newCluster returns a cluster whose nodes are not started yet.
 func newCluster(t *testing.T, nodes int, onDisk bool) *cluster {
-	c := &cluster{t: t}
+	c := &cluster{t: t, disk: t.TempDir()}
 	addrs, err := subprocess.FreeAddrs(nodes)
 	must(t, err)
 	for _, addr := range addrs {
-		n := &node{addr: addr}
-		c.nodes = append(c.nodes, n)
-		if onDisk {
-			n.dir = t.TempDir()
-		}
+		c.nodes = append(c.nodes, &node{addr: addr})
+	}
+	if onDisk {
+		c.addDataDirs()
 	}
 	t.Cleanup(func() {
 		for _, n := range c.nodes {
@@ -75,6 +79,30 @@ func newCluster(t *testing.T, nodes int, onDisk bool) *cluster {
 	return c
 }
 
+// addDataDirs gives each node a data directory, from its next start.
+func (c *cluster) addDataDirs() {
+	for i, n := range c.nodes {
+		n.dir = filepath.Join(c.disk, fmt.Sprint(i))
+	}
+}
+
+// separateHosts moves each node to a network namespace of its own, where other hosts can reach its port. That needs
+// administrator privileges.
+func (c *cluster) separateHosts() error {
+	hosts := new(testnet.Network)
+	c.t.Cleanup(func() { must(c.t, hosts.Close()) })
+	host := netip.MustParseAddr("192.0.2.1")
+	if err := hosts.Check(host); err != nil {
+		return err
+	}
+	c.hosts = hosts
+	for _, n := range c.nodes {
+		n.addr = host.String()
+		host = host.Next()
+	}
+	return nil
+}
+
 // start starts nodes without waiting for them.
 func (c *cluster) start(r release, nodes ...*node) {
 	c.t.Helper()
@@ -85,13 +113,35 @@ func (c *cluster) start(r release, nodes ...*node) {
 		members = append(members, n.addr)
 	}
 	for _, n := range nodes {
-		fmt.Fprintf(&c.log, "--- %s starts with the release %s\n", n.addr, r.name)
-		cmd := exec.Command(program, "-addr", n.addr, "-members", strings.Join(members, ","), "-dir", n.dir)
+		fmt.Fprintf(&c.log, "--- %s starts with the release %s %s\n", n.addr, r.name, r.flags)
+		cmd := exec.Command(program, r.with("-members", strings.Join(members, ","), "-dir", n.dir).flags...)
+		cmd.Env = append(cmd.Environ(), "IMDGO_SECRET="+r.secret)
 		cmd.Stderr = &c.log
-		p, err := subprocess.Start(cmd) // the node exits when its input closes
+		p, err := subprocess.StartWith(cmd, c.starter(n)) // the node exits when its input closes
 		must(c.t, err)
 		n.process.Store(p)
 	}
+}
+
+// starter returns a function that starts a command on a node's host.
+func (c *cluster) starter(n *node) func(*exec.Cmd) error {
+	return func(cmd *exec.Cmd) error {
+		if c.hosts != nil {
+			return c.hosts.Start(netip.MustParseAddr(n.addr), cmd)
+		}
+		cmd.Args = append(cmd.Args, "-addr", n.addr) // on one host, a node cannot find itself among the members
+		return cmd.Start()
+	}
+}
+
+// failsToStart reports whether a release exits with an error that contains text. It leaves the node stopped.
+func (c *cluster) failsToStart(r release, n *node, text string) bool {
+	c.t.Helper()
+	offset := len(c.log.String())
+	c.start(r, n)
+	err := n.call("Close", true)
+	n.kill()
+	return err != nil && strings.Contains(c.log.String()[offset:], text)
 }
 
 // run starts nodes and waits until they are ready.
@@ -163,14 +213,19 @@ func (c *cluster) written() []string {
 	return slices.Clone(c.acknowledged)
 }
 
-// load writes on all nodes until the test finishes. Only a node that restarts may fail a write. load also calls the
-// newer release's Trial, so that such calls overlap every change of the protocol version.
-func (c *cluster) load() {
+// load writes on all nodes until the test finishes or calls stop. Only a node that restarts may fail a write. load also
+// calls the newer release's Trial, so that such calls overlap every change of the protocol version.
+func (c *cluster) load() (stop func()) {
 	var writers sync.WaitGroup
-	c.t.Cleanup(writers.Wait)
+	ctx, cancel := context.WithCancel(c.t.Context())
+	stop = func() {
+		cancel()
+		writers.Wait()
+	}
+	c.t.Cleanup(stop)
 	for _, n := range c.nodes {
 		writers.Go(func() {
-			for i := 0; c.t.Context().Err() == nil; i++ {
+			for i := 0; ctx.Err() == nil; i++ {
 				process := n.serving.Load()
 				err := c.write(n)
 				isRestarting := process == nil || n.serving.Load() != process
@@ -184,6 +239,7 @@ func (c *cluster) load() {
 			}
 		})
 	}
+	return stop
 }
 
 // eventually waits until f returns nil.

@@ -17,9 +17,8 @@ import (
 )
 
 var (
-	clusters    = flag.Int("clusters", 2, "the number of clusters; every second one uses data directories")
-	rolls       = flag.Int("rolls", 1, "how often each cluster is upgraded and rolled back")
-	releaseRefs = flag.String("release", "", "the Git refs for TestEarlierReleases (default: first and last v1.*)")
+	clusters = flag.Int("clusters", 2, "the number of clusters; every second one uses data directories")
+	rolls    = flag.Int("rolls", 1, "how often each cluster is upgraded and rolled back")
 )
 
 // A rolling upgrade under load is followed by a rollback. After each step, no acknowledged write is
@@ -95,39 +94,7 @@ func (c *cluster) rollBack(r release, nodes ...*node) {
 func (c *cluster) rejectsDirectory(r release, n *node) bool {
 	c.t.Helper()
 	const advice = "remove the directory on one instance at a time, and wait for WaitReady"
-	offset := len(c.log.String())
-	c.start(r, n)
-	err := n.call("Close", true)
-	n.kill()
-	return err != nil && strings.Contains(c.log.String()[offset:], advice)
-}
-
-// The same holds between the checkout and the latest release, and also the first release, because users may
-// skip releases.
-func TestEarlierReleases(t *testing.T) {
-	refs := strings.Fields(*releaseRefs)
-	if len(refs) == 0 {
-		// The suffix sorts candidates before their release.
-		tags, err := run(root, "git", "-c", "versionsort.suffix=-", "tag", "--list", "--sort=version:refname", "v1.*")
-		refs = strings.Fields(tags)
-		if err != nil || len(refs) == 0 {
-			t.Skip("the repository has no tag of a release")
-		}
-		refs = slices.Compact([]string{refs[0], refs[len(refs)-1]})
-	}
-	for _, ref := range refs {
-		released := tagged(ref)
-		t.Run(ref, func(t *testing.T) {
-			withAndWithoutDataDirs(t, func(t *testing.T, onDisk bool) {
-				c, random := newCluster(t, 3, onDisk), rand.New(rand.NewPCG(0, 0))
-				c.run(released, c.nodes...)
-				c.fill(c.nodes[0], 50)
-				c.load()
-				c.roll(random, c.run, older, func(_, _ []*node) {})
-				c.roll(random, c.rollBack, released, func(_, _ []*node) {})
-			})
-		})
-	}
+	return c.failsToStart(r, n, advice)
 }
 
 // Nodes of two releases bootstrap a cluster. Whichever release leads, all calls except Trial work on both.

@@ -1,5 +1,5 @@
 // Node is one member of a mixed-release cluster. Its parent calls it with net/rpc over standard input and
-// output. The tests of later releases call this release's binary, so its methods must not change.
+// output. The tests also build it against earlier releases, so it uses only what the first release has.
 package main
 
 import (
@@ -19,13 +19,7 @@ import (
 )
 
 func main() {
-	addr := flag.String("addr", "", "")
-	members := flag.String("members", "", "")
-	dir := flag.String("dir", "", "")
-	flag.Parse()
-	cache, err := imdgo.New(imdgo.WithBindAddr(*addr), imdgo.WithMembers(*members),
-		imdgo.WithInsecure(), imdgo.WithMemoryBytes(64<<20), imdgo.WithDataDir(*dir), imdgo.WithTimeout(10*time.Second),
-		imdgo.WithLogger(slog.New(slog.NewTextHandler(os.Stderr, nil))))
+	cache, err := imdgo.New(options()...)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -40,6 +34,34 @@ func main() {
 	if err := subprocess.Serve(context.Background(), n); err != nil {
 		log.Fatal(err)
 	}
+}
+
+// options returns the options that the flags select.
+func options() []imdgo.Option {
+	addr := flag.String("addr", "", "the address to listen on, if it is not the default")
+	members := flag.String("members", "", "the addresses of all nodes, separated by commas")
+	dir := flag.String("dir", "", "the data directory, if any")
+	isOriginal := flag.Bool("original", false, "pass the members in a Config, as programs for v0.1 do")
+	security := flag.String("security", "insecure", "insecure, secret (from IMDGO_SECRET), or none for no option")
+	flag.Parse()
+
+	opts := []imdgo.Option{imdgo.WithMemoryBytes(64 << 20), imdgo.WithDataDir(*dir),
+		imdgo.WithTimeout(10 * time.Second), imdgo.WithLogger(slog.New(slog.NewTextHandler(os.Stderr, nil)))}
+	if *addr != "" {
+		opts = append(opts, imdgo.WithBindAddr(*addr))
+	}
+	if *isOriginal {
+		opts = append(opts, &imdgo.Config{Members: strings.Split(*members, ",")})
+	} else {
+		opts = append(opts, imdgo.WithMembers(*members))
+	}
+	switch *security {
+	case "insecure":
+		opts = append(opts, imdgo.WithInsecure())
+	case "secret":
+		opts = append(opts, imdgo.WithSecret(os.Getenv("IMDGO_SECRET")))
+	}
+	return opts
 }
 
 // Node is the RPC service that the parent calls.
