@@ -23,6 +23,8 @@ jobs:
             command: sudo env "PATH=$PATH" make ci-release SKIP=fuzz # which has a job of its own
           - name: chaos # root may create the namespaces and disks of the real clusters
             command: sudo env "PATH=$PATH" make chaos CHAOS_TIME=30m CHAOS_SEED="${GITHUB_RUN_NUMBER}00000"
+          - name: histories # with new seeds every night
+            command: make histories HISTORIES_TIME=2h HISTORIES_SEED="$((300000 + GITHUB_RUN_NUMBER * 100000))"
           - name: soak
             command: IMDGO_SOAK=1 go test -v -timeout 1h -run '^TestSoak$' ./test/integration
           - name: fuzzing and vulnerabilities
@@ -34,7 +36,8 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # the upgrade tests need the tags
+          fetch-depth: 0 # the upgrade tests need the history and the tags
+      - run: .ci/baseline # fails where they would skip
       - uses: actions/setup-go@v7
         with:
           go-version: "1.26"
