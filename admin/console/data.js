@@ -83,7 +83,8 @@ function addEvents(response) {
   eventCursor = response.next
   if (!response.events.length) return
   for (const e of response.events) e.at = Date.parse(e.time)
-  data.events = [...response.events, ...data.events].sort((a, b) => b.at - a.at).slice(0, 1000)
+  // Reversing keeps the events of one millisecond in order, because the sort is stable.
+  data.events = [...response.events.reverse(), ...data.events].sort((a, b) => b.at - a.at).slice(0, 1000)
 }
 
 /** pollSeries fetches the whole range once, and then only the newest samples. */

@@ -138,7 +138,7 @@ func TestUnusualEventsAreShown(t *testing.T) {
 	check(t, err)
 	defer c.Close()
 	p := browse(t, serveConsole(t, c), 1440, 900)
-	// Known and unknown names alternate, so the overview shows both, however the timestamps order the events.
+	// Known and unknown names alternate, so the overview shows both.
 	names := []string{"entry_set", "constructor", "removal_requested", "__proto__", "leadership_transferred",
 		"toString", "map_cleared"}
 	for _, name := range names {
@@ -169,7 +169,8 @@ func TestOmittedEventsAreAnnounced(t *testing.T) {
 		p.open("#" + name)
 		p.waitFor(fmt.Sprintf("document.querySelector('#nav [aria-current]').hash === '#%s'", name))
 		p.waitForText("Any more entry_deleted events until", "are only in the log of")
-		p.checkFit("omitted-" + name)
+		p.want(`/^Any more.*k29.*k28.*k27/s.test(document.querySelector('.events').innerText)`)
+		p.screenshot("state-omitted-" + name)
 	}
 }
 
