@@ -2,6 +2,8 @@ package transport_test
 
 import (
 	"crypto/tls"
+	"crypto/x509"
+	"strings"
 	"testing"
 	"time"
 
@@ -99,5 +101,15 @@ func TestCertificateFunctionsReplaceCertificates(t *testing.T) {
 	_, addr := openVerifying(t, transport.Config{TLS: config()})
 	if err := talk(t, openDialer(t, transport.Config{TLS: config()}), addr); err != nil {
 		t.Error(err)
+	}
+}
+
+// AppendCertsFromPEM adds nothing from a file that an editor has saved with a byte order mark.
+func TestEmptyPoolOfCAsIsRejected(t *testing.T) {
+	c := testca.New("cluster").Config(loopback)
+	c.RootCAs = x509.NewCertPool()
+	_, err := transport.NewTLS(c)
+	if err == nil || !strings.Contains(err.Error(), "byte order mark") {
+		t.Errorf("NewTLS() = %v, want an error that names the likely cause", err)
 	}
 }
