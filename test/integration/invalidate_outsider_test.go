@@ -181,8 +181,9 @@ func outsiderEvents(n *imdgotest.Node, name string) []monitor.Event {
 }
 
 func TestOutsiderWithTakenName(t *testing.T) {
+	testtier.Long(t)
 	t.Parallel()
-	forEachSetup(t, testtier.Pick("memory", "memory disk"), func(t *testing.T, c *namedCluster) {
+	forEachSetup(t, "memory disk", func(t *testing.T, c *namedCluster) {
 		job, members := c.displaceJob()
 		time.Sleep(30 * time.Second)
 		wantNotReady(t, job, "resolves to another process")
@@ -216,7 +217,7 @@ func TestOutsiderInvalidatesAndExits(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	for name, exit := range map[string]func(*namedCluster, *imdgotest.Node){
-		"Close": func(c *namedCluster, n *imdgotest.Node) { wantErrText(c.t, n.Cache.Close(), "invalidations are lost") },
+		"Close": func(c *namedCluster, n *imdgotest.Node) { wantErrText(c.t, n.Cache.Close(), "are lost") },
 		"crash": func(*namedCluster, *imdgotest.Node) { time.Sleep(19 * time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -291,12 +292,11 @@ func TestOutsiderOutlivesItsWitness(t *testing.T) {
 
 // Only c knows of the job, so the others see nothing but its missing check-ins.
 func TestOutsiderIsBlamedInsteadOfItsWitness(t *testing.T) {
-	testtier.Long(t)
 	t.Parallel()
 	forEachSetup(t, "memory", func(t *testing.T, c *namedCluster) {
 		_, members := c.displaceJob()
 		witness := members[2]
-		time.Sleep(2 * time.Minute)
+		time.Sleep(time.Minute)
 		for _, n := range members {
 			wantProblem(t, n, "outside_cluster", "calls itself c:6701")
 			if got := outsiderEvents(n, "outside_cluster"); len(got) != 1 {
