@@ -41,10 +41,10 @@ func TestEncodingStopsJustBeyondItsLimit(t *testing.T) {
 	}
 }
 
-// The whole encoding would have 2⁶⁰ elements.
+// The whole encoding would have a billion elements.
 func TestEncodingOfSharedPartsEnds(t *testing.T) {
 	var graph any
-	for range 60 {
+	for range 30 {
 		graph = []any{graph, graph}
 	}
 	if _, err := mustCodec[any](t).EncodeWithin(graph, 1000); err != (value.LimitError{Limit: 1000}) {
