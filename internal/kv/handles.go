@@ -1,13 +1,11 @@
 package kv
 
 import (
-	"cmp"
 	"context"
 	"slices"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -114,16 +112,4 @@ func (m *Map) Prepare(key string, data []byte, opts WriteOptions) (k Key, v Valu
 		return k, v, errUncacheable
 	}
 	return k, v, err
-}
-
-// prepare decodes a key and a value, and encodes them again as the application would; see [Map.Prepare].
-func prepare[K value.Key, V any](m *Map, encoded string, to *Value, opts *WriteOptions) (Key, error) {
-	t := NewTyped[K, V](m)
-	key, keyErr := t.keys.Decode(encoded)
-	v, err := t.Decode(to.Bytes)
-	if err := cmp.Or(keyErr, err); err != nil {
-		return Key{}, errs.Invalidf("%w", err)
-	}
-	*to = t.Value(key, v, opts)
-	return t.Key(key), nil
 }
