@@ -230,6 +230,8 @@ func TestErrorsQuoteAtMostALine(t *testing.T) {
 		{long + " /v1/status", "", 405},
 		{"GET /v1/maps/products/entries/" + long, "", 400},
 		{"GET /v1/maps/~default/entries/" + long, "", 404},
+		{"GET /v1/maps/" + long + "/entries/k", "", 404},
+		{"DELETE /v1/members/" + long, "", 409},
 		{"DELETE /v1/maps/" + long + "/entries", "", 400},
 		{"POST /v1/members/" + long + ":transfer", "", 409},
 		{"PUT /v1/maps/~default/entries/k", long, 400},

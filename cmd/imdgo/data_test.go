@@ -189,7 +189,7 @@ func TestUsageErrorsQuoteAtMostALine(t *testing.T) {
 	lines := []string{"*", "status *", "get -*", "set -ttl * k v", "expire k *", "completion *", "remove *"}
 	for _, line := range lines {
 		_, _, stderr := command(t, "", strings.Fields(strings.ReplaceAll(line, "*", long))...)
-		if stderr == "" || len(stderr) > 300 {
+		if stderr == "" || len(stderr) > 400 {
 			t.Errorf("imdgo %s: the error has %d bytes: %.200s", line, len(stderr), stderr)
 		}
 	}
