@@ -21,9 +21,7 @@ const (
 	firstCutOff = 320_002
 	cutOffEvery = 40
 
-	// maxCutOffWait is how long a partition with such a map waits for replicas whose nodes are silent.
-	maxCutOffWait = time.Minute
-	cutOffMap     = call.Partitioned + " sessions"
+	cutOffMap = call.Partitioned + " sessions"
 )
 
 func isCutOff(seed uint64) bool { return seed >= firstCutOff && (seed-firstCutOff)%cutOffEvery == 0 }
@@ -49,7 +47,7 @@ func (p *planner) planCutOffs() {
 	c := &cutOffs{service: s}
 	for range 1 + p.IntN(3) {
 		partition := p.IntN(fewPartitions)
-		length := p.upTo(min(s.deadTimeout, maxCutOffWait) - maxLag)
+		length := p.upTo(min(s.deadTimeout, silentReplicaWait) - maxLag)
 		p.add(fmt.Sprintf("the nodes with the partition %d are cut off for %v", partition, length), func() {
 			if err := c.cutOff(partition, length); err != nil {
 				s.fail("%v", err)

@@ -19,8 +19,14 @@ const (
 	firstOutsider = 320_005
 	outsiderEvery = 40
 
-	// maxOutsiderStaleness is how long after an outsider's invalidation GetOrLoad may return the old row.
-	maxOutsiderStaleness = 85 * time.Second
+	// GetOrLoad may return an old row until maxStaleness after its change, or until maxEarlyStaleness after the
+	// outsider's first contact with a member, if that is later.
+	maxStaleness      = time.Minute
+	maxEarlyStaleness = 80 * time.Second
+	// An outsider makes that contact within contactDelay of its start. A duplicate first takes up to duplicateDelay to
+	// notice the owner of its name.
+	contactDelay   = time.Second
+	duplicateDelay = 5 * time.Second
 	// minOutsiderLife is how long an outsider must run before it crashes. A member ignores less than 5 s of contacts,
 	// and retries may be seconds apart.
 	minOutsiderLife = 10 * time.Second
@@ -38,7 +44,8 @@ func hasOutsider(seed uint64) bool {
 // outsider is the state of such a history.
 type outsider struct {
 	*node
-	maps []string // one of each kind that the history uses
+	maps         []string      // one of each kind that the history uses
+	firstContact time.Duration // the latest time of its first contact
 }
 
 // planOutsider generates a service, and the life of one outsider.
@@ -67,7 +74,7 @@ func (p *planner) planOutsider() {
 		start()
 		time.Sleep(age)
 		o.wantRow(lateRow, oldRow)
-		deadline := time.Now().Add(maxOutsiderStaleness)
+		deadline := o.start.Add(max(time.Since(o.start)+maxStaleness, o.firstContact+maxEarlyStaleness))
 		o.invalidate()
 		end()
 		time.Sleep(time.Until(deadline))
@@ -83,7 +90,10 @@ func (p *planner) planOutsider() {
 // the outsider.
 func (p *planner) excludeOutsider(o *outsider) (cause string, start func()) {
 	addr := p.newAddr()
-	start = func() { o.run(o.seeds, addr) }
+	start = func() {
+		o.run(o.seeds, addr)
+		o.firstContact = time.Since(o.start) + contactDelay
+	}
 	switch way := p.IntN(4); {
 	case way == 0:
 		o.refusesDials = true
@@ -108,6 +118,7 @@ func (o *outsider) takeName(owner *node, addr netip.Addr) {
 	if reason := owner.awaitReady(maxRecovery); reason != "" {
 		o.fail("no recovery of %s: %s is not ready beside its duplicate: %s", o.title(), owner.name, reason)
 	}
+	o.firstContact = time.Since(o.start) + duplicateDelay + contactDelay
 }
 
 // endOutsider chooses what happens after the outsider has invalidated the rows at the given age. It returns a
@@ -152,8 +163,8 @@ func (o *outsider) wantRow(key string, version int64) {
 			if r.Outcome != call.Done {
 				o.fail("failed load in %s: %s: %s", o.title(), n.name, r.Error)
 			} else if r.Value != version {
-				o.fail("stale value in %s: %s returns the old %s row of %q, %v after an outsider has invalidated it",
-					o.title(), n.name, key, name, maxOutsiderStaleness)
+				o.fail("stale value in %s: %s returns the old %s row of %q at %.1f s, after an outsider's change",
+					o.title(), n.name, key, name, time.Since(o.start).Seconds())
 			}
 		}
 	}

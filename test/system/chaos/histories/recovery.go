@@ -12,6 +12,9 @@ import (
 const (
 	// replicaWait is how long a partition waits for unreachable replicas without data directories.
 	replicaWait = 3 * time.Second
+	// silentReplicaWait is how much longer it waits for one that is silent, unless that member is removed. That holds
+	// only if some map has NoEviction, as all partitioned maps of the histories do.
+	silentReplicaWait = time.Minute
 	// rejoinWait is how long a partition of a recovered cluster waits for a survivor to join with its replica.
 	rejoinWait = 30 * time.Second
 )
@@ -55,9 +58,28 @@ func (s *service) recoveredAt(since time.Duration) time.Duration {
 	}
 	awaitedUntil := s.replicasAwaitedUntil(running)
 	if !s.durable {
-		awaitedUntil = min(awaitedUntil, since+replicaWait)
+		limit := since + replicaWait
+		wasMember := func(e exit) bool {
+			isOfCluster := len(s.writes) > 0 && s.clusters[e.id] == s.writes[len(s.writes)-1].cluster
+			return isOfCluster && cmp.Or(s.removed[e.id], forever) > since
+		}
+		if s.hasPartitions.Load() && s.hasSilentMember(wasMember) {
+			limit += silentReplicaWait
+		}
+		awaitedUntil = min(awaitedUntil, limit)
 	}
 	return max(at, awaitedUntil, s.survivorAwaitedUntil())
+}
+
+// hasSilentMember reports whether the others cannot tell that a process has crashed, because their packets to it are
+// dropped. Only the exits for which wasMember returns true count. The caller holds mu.
+func (s *service) hasSilentMember(wasMember func(exit) bool) bool {
+	return slices.ContainsFunc(s.exits, func(e exit) bool {
+		addr, hasCrashed := s.crashAddrs[e.id]
+		isCutOff := func(n *node) bool { return s.running[n] != nil && s.isCut(n, e.node) }
+		isSilent := s.blackholed[addr] || slices.ContainsFunc(s.nodes, isCutOff)
+		return hasCrashed && isSilent && wasMember(e)
+	})
 }
 
 // survivorAwaitedUntil returns until when a partition may wait for a member that survived a recovery, but exited before

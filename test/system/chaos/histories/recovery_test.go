@@ -55,6 +55,44 @@ func TestFaultsThatOutlastTheirEvent(t *testing.T) {
 	}
 }
 
+// The machines of d and e fail at 10 s.
+func TestPartitionsAwaitOnlySilentMembers(t *testing.T) {
+	const lacksReplicas = "a is not ready: waiting for partition replicas"
+	for name, c := range map[string]struct {
+		change    func(*record)
+		isAwaited bool
+	}{
+		"they are silent":         {func(*record) {}, true},
+		"they refuse connections": {func(r *record) { clear(r.blackholed) }, false},
+		"they have closed":        {func(r *record) { clear(r.crashAddrs) }, false},
+		"the silent one has been removed": {func(r *record) {
+			delete(r.blackholed, r.crashAddrs["d1"])
+			r.removed["e1"] = 10 * sec
+		}, false},
+	} {
+		r := autoscaledRecord()
+		r.deadTimeout = time.Hour
+		r.hasPartitions.Store(true)
+		r.write("1", span{sec, 20 * sec}, r.a, r.b, r.c, r.d, r.e)
+		for _, n := range []*node{r.d, r.e} {
+			r.lose(10*sec, n)
+			r.crashAddrs[n.name+"1"] = r.running[n].addr
+			r.blackholed[r.running[n].addr] = true
+			delete(r.running, n)
+		}
+		c.change(r)
+		if got := r.recoveredAt(10 * sec); (got == 73*sec) != c.isAwaited || got > 73*sec {
+			t.Errorf("%s: recovered at %v", name, got)
+		}
+		if got := r.replicaLimit(10*sec, lacksReplicas, []string{"d1", "e1"}); (got == 75*sec) != c.isAwaited {
+			t.Errorf("%s: the recovery may take %v", name, got)
+		}
+		if got := r.replicaLimit(10*sec, "a is not ready: no leader", []string{"d1", "e1"}); got != 0 {
+			t.Errorf("%s: without a leader, the recovery may take %v", name, got)
+		}
+	}
+}
+
 // The cluster 2 is recovered at 10 s, and accepts writes from 12 s. The member e exits at 15 s.
 func TestPartitionsAwaitOnlyASurvivorThatHasNotJoined(t *testing.T) {
 	const promptly = 16*sec + time.Millisecond

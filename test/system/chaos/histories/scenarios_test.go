@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/inelpandzic/imdgo"
 )
 
 // play runs the history that plan describes, and reports its violation.
@@ -124,6 +126,30 @@ func TestDataDirectoriesAtStaticIPs(t *testing.T) {
 		p.wait(settleTime)
 		p.kill(seeds[0])
 		p.startAt(seeds[0], 1, seeds)
+	})
+}
+
+// The only replica of a partition vanishes with the machine of x, which the final repair does not bring back. The seeds
+// are not ready until the partition has stopped waiting for it.
+func TestSeedsAwaitAVanishedReplica(t *testing.T) {
+	play(t, func(p *planner) {
+		s := &service{firstName: 'a', discovery: byName,
+			options: []imdgo.Option{imdgo.WithReplicationFactor(1), imdgo.WithPartitionCount(fewPartitions)}}
+		seeds := p.addSeeds(s, 3)
+		s.deadTimeout = 2 * maxResume
+		x := s.addExtra()
+		for i, n := range s.nodes {
+			p.startAt(n, byte(1+i), seeds)
+		}
+		p.wait(maxLag)
+		p.add("a partitioned map is filled", func() {
+			if err := (&cutOffs{service: s}).fill(); err != nil {
+				s.fail("%v", err)
+			}
+		})
+		p.wait(maxLag)
+		p.terminate(x, "disappears with its machine", func(n *node) { n.crash(true) })
+		p.wait(maxLag)
 	})
 }
 
