@@ -161,7 +161,7 @@ func (r *reader) checkWrites() {
 		ok(r.t, m.set(plain, 200, 0))
 		got, err := m.get(plain, 200)
 		if err != nil || got.Version <= old.Version {
-			r.t.Errorf("map %q: a write after version %d has version %d, error %v", m.name, old.Version, got.Version, err)
+			r.t.Errorf("map %q: a write after version %d has %d, error %v", m.name, old.Version, got.Version, err)
 		}
 	}
 }
