@@ -120,7 +120,7 @@ func (r *reader) checkEntry(m *fixture, i int) {
 	switch {
 	case want.Version == 0 || hasExpired:
 		if !errors.Is(err, imdgo.ErrNotFound) {
-			r.t.Errorf("map %q, entry %d: got %+v, error %v, want ErrNotFound", m.name, i, got, err)
+			r.t.Errorf("map %q, entry %d: should be gone, but has version %d, error %v", m.name, i, got.Version, err)
 		}
 	case err != nil:
 		r.t.Errorf("map %q, entry %d: %v", m.name, i, err)
