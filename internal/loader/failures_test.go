@@ -40,6 +40,7 @@ func (m batchingMap) GetOrLoad(ctx context.Context, key int, load loadFunc, _ ..
 }
 
 func TestFallbackEndsOnceTheSourceAnswers(t *testing.T) {
+	testtier.Long(t)
 	run(t, 3, func(f *fixture) {
 		tracked, err := imdgo.OpenInvalidationMap[int, int](f.nodes[0].Cache, "tracked")
 		f.must(err)
@@ -65,6 +66,7 @@ func TestFallbackEndsOnceTheSourceAnswers(t *testing.T) {
 }
 
 func TestManyFallbacksEndAtOnce(t *testing.T) {
+	testtier.Long(t)
 	run(t, 3, func(f *fixture) {
 		m := f.replicated(0, "m", imdgo.MaxIdle(2*time.Minute)) // renewals keep the marks
 		keys := make([]int, 5000)
@@ -124,6 +126,7 @@ func TestTotalOutageFailsNoCachedRead(t *testing.T) {
 }
 
 func TestMapWithRefreshAfterKeepsItsFallbacks(t *testing.T) {
+	testtier.Long(t)
 	run(t, 3, func(f *fixture) {
 		m := f.replicated(0, "m", imdgo.TTL(2*time.Hour), imdgo.RefreshAfter(time.Hour))
 		f.makeOverdue(m)
@@ -137,6 +140,7 @@ func TestMapWithRefreshAfterKeepsItsFallbacks(t *testing.T) {
 
 // The entry is never reloaded while the source works. It meets two long outages.
 func TestColdEntryIsAFallbackInALaterOutage(t *testing.T) {
+	testtier.Long(t)
 	run(t, 3, func(f *fixture) {
 		m := f.replicated(0, "m")
 		f.makeOverdue(m)
@@ -152,6 +156,7 @@ func TestColdEntryIsAFallbackInALaterOutage(t *testing.T) {
 }
 
 func TestFallbackSurvivesAnEarlySuccess(t *testing.T) {
+	testtier.Long(t)
 	run(t, 3, func(f *fixture) {
 		m := f.replicated(0, "m")
 		f.makeOverdue(m)
@@ -169,6 +174,7 @@ func TestFallbackSurvivesAnEarlySuccess(t *testing.T) {
 
 // Without a leader, an entry stays in doubt, although the node keeps revalidating it.
 func TestFallbackSurvivesItsOwnReloads(t *testing.T) {
+	testtier.Long(t)
 	run(t, 3, func(f *fixture) {
 		m := f.replicated(0, "m")
 		f.makeOverdue(m)
@@ -187,6 +193,7 @@ func TestFallbackSurvivesItsOwnReloads(t *testing.T) {
 
 // A doubt for lack of a leader ends without a reload, so the entry keeps its mark.
 func TestFailuresOfAnEarlierDoubtDoNotCount(t *testing.T) {
+	testtier.Long(t)
 	run(t, 3, func(f *fixture) {
 		m := f.replicated(0, "m")
 		f.succeed(m, 1)
