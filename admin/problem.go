@@ -30,7 +30,8 @@ type problem struct {
 func (p problem) Error() string { return p.Detail }
 
 func invalid(format string, args ...any) error {
-	return problem{Status: http.StatusBadRequest, Type: "imdgo:invalid", Detail: fmt.Sprintf(format, args...)}
+	detail := errs.Shorten(fmt.Errorf(format, args...)).Error()
+	return problem{Status: http.StatusBadRequest, Type: "imdgo:invalid", Detail: detail}
 }
 
 // conflict returns the error for a failed conditional write, given the entry's current version.
