@@ -23,8 +23,8 @@ const (
 	earlyOutsiderBound = 81 * time.Second // from its start, with a second until its first contact
 )
 
-// A rowCache is the part that all kinds of map share.
-type rowCache interface {
+// A outsiderMap is the part that all kinds of map share.
+type outsiderMap interface {
 	GetOrLoad(ctx context.Context, key string, load func(context.Context, string) (string, error),
 		opts ...imdgo.WriteOption) (string, error)
 	Invalidate(context.Context, ...string) error
@@ -33,13 +33,13 @@ type rowCache interface {
 
 var rowKeys = manyKeys("row", 10)
 
-// openRows opens a map for each kind of invalidation, and of map.
-func openRows(t *testing.T, n *imdgotest.Node) map[string]rowCache {
+// openOutsiderRows opens a map for each kind of invalidation, and of map.
+func openOutsiderRows(t *testing.T, n *imdgotest.Node) map[string]outsiderMap {
 	ttl := imdgo.TTL(time.Hour)
 	tags := imdgo.TagsFunc(func(_, _ string) []string { return []string{"rows"} })
 	local, err := imdgo.OpenInvalidationMap[string, string](n.Cache, "local", ttl)
 	ok(t, err)
-	return map[string]rowCache{
+	return map[string]outsiderMap{
 		"keys":        open[string, string](t, n.Cache, "keys", ttl),
 		"all":         open[string, string](t, n.Cache, "all", ttl),
 		"tags":        open[string, string](t, n.Cache, "tags", ttl, tags),
@@ -51,7 +51,7 @@ func openRows(t *testing.T, n *imdgotest.Node) map[string]rowCache {
 // A rowTable is a table in a database, which the members cache in each kind of map.
 type rowTable struct {
 	t       *testing.T
-	members []map[string]rowCache
+	members []map[string]outsiderMap
 	row     string
 	changed time.Time
 }
@@ -59,7 +59,7 @@ type rowTable struct {
 func cacheRows(t *testing.T, members ...*imdgotest.Node) *rowTable {
 	r := &rowTable{t: t, row: "old"}
 	for _, n := range members {
-		r.members = append(r.members, openRows(t, n))
+		r.members = append(r.members, openOutsiderRows(t, n))
 	}
 	r.staleKinds()
 	time.Sleep(time.Second)
@@ -86,7 +86,7 @@ func (r *rowTable) staleKinds() (kinds []string) {
 func (r *rowTable) change(n *imdgotest.Node) {
 	r.row += "'"
 	r.changed = time.Now()
-	m := openRows(r.t, n)
+	m := openOutsiderRows(r.t, n)
 	noWait := canceledContext()
 	ok(r.t, m["all"].InvalidateAll(noWait))
 	ok(r.t, n.Cache.InvalidateTags(noWait, "rows"))
