@@ -68,7 +68,8 @@ func checkUncommittedRows(calls []*Event) *Violation {
 			return violation("a load in a scope did not return the row of its own transaction", e)
 		case !inScope && found && value == uncommittedVersion:
 			isSource := func(o *Event) bool { return o.Call.Scope != nil && slices.Equal(o.Call.Keys, e.Call.Keys) }
-			return violation("a lookup outside a scope returned an uncommitted row", append(only(calls, isSource), e)...)
+			sources := only(calls, isSource)
+			return violation("a lookup outside a scope returned an uncommitted row", append(sources, e)...)
 		}
 	}
 	return nil
