@@ -110,6 +110,7 @@ func TestSecretRequiresMembers(t *testing.T) {
 		{"the variable", options(imdgo.WithMembers("")), secret, "IMDGO_SECRET" + alone},
 		{"an empty list in a config", options(&imdgo.Config{Members: []string{""}}), secret, "IMDGO_SECRET" + alone},
 		{"a nil list in a config", options(&imdgo.Config{}), secret, "IMDGO_SECRET" + alone},
+		{"a nil list in a config, and a port", options(&imdgo.Config{}, port), secret, "IMDGO_SECRET" + alone},
 		{"the first instance, which others list", options(port, withSecret), "", ""},
 		{"no security", options(imdgo.WithMembers(""), imdgo.WithInsecure()), secret, ""},
 	})

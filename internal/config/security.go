@@ -68,7 +68,7 @@ func (c *Config) readSecret() error {
 func (c *Config) checkSecretWithMembers() error {
 	hasSecret := c.Security.tls != nil
 	hasMembers := len(c.Members) > 0
-	awaitsOthers := c.Members == nil && c.hasAddress() // see imdgo.WithBindAddr
+	awaitsOthers := c.Members == nil && !c.HasMembersField && c.hasAddress() // see imdgo.WithBindAddr
 	switch {
 	case hasMembers && !hasSecret && c.Security.EmptySecret:
 		return errs.Invalidf("the secret is empty, but members %q are configured: check the value passed to "+
