@@ -20,12 +20,19 @@ func (s *Store) HasNoEvictionMap() bool { return s.hasNoEvictionMap.Load() }
 // mayHaveTaggedSessions reports whether a map without eviction may hold tagged entries. The registry does not record
 // tags, so a map counts unless this process has opened it without them.
 func (s *Store) mayHaveTaggedSessions() bool {
-	for id, r := range s.node.MetadataState().Registry.Registrations() {
+	if s.hasTaggedSessions.Load() {
+		return true
+	}
+	registrations := s.node.MetadataState().Registry.Registrations()
+	if len(registrations) == 0 { // this node may have yet to learn the maps of its cluster
+		return true
+	}
+	for id, r := range registrations {
 		policy := r.Declared[command.FieldPolicy]
 		_, isUntagged := s.untaggedMaps.Load(id.Name)
 		if policy.Valid && policy.Value == uint64(command.NoEviction) && !isUntagged {
 			return true
 		}
 	}
-	return s.hasTaggedSessions.Load()
+	return false
 }

@@ -1,5 +1,11 @@
 package invalidation
 
+import (
+	"fmt"
+
+	"github.com/inelpandzic/imdgo/internal/errs"
+)
+
 // This file limits the memory of the groups that are failing. On overflow, it replaces the keys of a map with a
 // removal of the whole map, or the tags with a removal of all tagged entries. The wider removal takes the place of each
 // one that it replaces, so the order holds.
@@ -126,9 +132,10 @@ func (q *Queue) dropTags(a *attempt) {
 			b.trim()
 		}
 	}
+	err := fmt.Errorf("%w: the pending tags exceed the memory budget of another member", errs.ErrFull)
+	q.failWaiters(a, Map{}, err)
 	q.dropped.Add(1)
-	q.cfg.Log.Error("dropped invalidations of tags because they exceed the memory budget of another member",
-		"event", "invalidations_dropped")
+	q.cfg.Log.Error("dropped invalidations of tags", "event", "invalidations_dropped", "error", err)
 }
 
 // widen replaces the keys of m, or the tags if m is the zero value, in the groups' parts of the batches.

@@ -1,6 +1,7 @@
 package invalidation_test
 
 import (
+	"errors"
 	"math/rand/v2"
 	"testing"
 	"time"
@@ -87,8 +88,11 @@ func TestOperationThatIsTooLargeIsWidened(t *testing.T) {
 func TestTagsOfSessionsAreNeverWidened(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
 		n.keepsTags.Store(true)
-		n.addTags(1, 2)
+		ticket := n.addTags(1, 2)
 		n.next(metadata).finish(errs.ErrTooLarge)
+		if applied, err := ticket.Await(t.Context()); applied || !errors.Is(err, errs.ErrFull) {
+			t.Errorf("Await() = %v, %v, want ErrFull", applied, err)
+		}
 		n.addTags(3)
 		n.expect(metadata, "#3").apply()
 		if n.Dropped() != 1 || !n.hasLogged("invalidations_dropped") {

@@ -218,13 +218,7 @@ func (q *Queue) reject(a *attempt, r *Rejection) {
 			b.trim()
 		}
 	}
-	reported := false
-	for t := range q.waiters {
-		if t.m == r.Map && t.sequence <= a.last {
-			t.err = r.Err
-			reported = true
-		}
-	}
+	reported := q.failWaiters(a, r.Map, r.Err)
 	if reported {
 		return
 	}
@@ -233,6 +227,18 @@ func (q *Queue) reject(a *attempt, r *Rejection) {
 		q.cfg.Log.Error("dropped invalidations because the cluster rejected them",
 			"event", "invalidations_dropped", "map", r.Map.Name, "error", r.Err)
 	}
+}
+
+// failWaiters passes err to the callers that wait for an attempt's removals from m, and reports whether there are any.
+// The caller holds mu.
+func (q *Queue) failWaiters(a *attempt, m Map, err error) (reported bool) {
+	for t := range q.waiters {
+		if t.m == m && t.sequence <= a.last {
+			t.err = err
+			reported = true
+		}
+	}
+	return reported
 }
 
 // hasApplied reports whether the cursor has passed all calls up to a sequence number. The caller holds mu.
