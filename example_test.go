@@ -265,7 +265,7 @@ func ExampleCache_Stats() {
 }
 
 // A server closes its cache on SIGINT and SIGTERM, once the open requests have finished. Its database writes use
-// AroundCommit, so Close is safe even if they do not finish in time.
+// AroundCommit, so Close knows of those that do not finish in time.
 func ExampleCache_Close() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -88,7 +88,7 @@ func (s *Store) delayCancel(ctx, request context.Context) (context.Context, cont
 func sendCollected(removals []removal, hasSucceeded bool) error {
 	err := sendTogether(removals)
 	for _, r := range removals {
-		if r.mayRepeat && !hasSucceeded {
+		if r.mayRepeat() && !hasSucceeded {
 			r.store.queueRepeat(r)
 		}
 		r.store.writes.end()
@@ -121,15 +121,21 @@ func sendTogether(removals []removal) (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), invalidation.MaxWait) // for all calls of confirmMismatch
 	defer cancel()
 	ctx = context.WithValue(ctx, jointWaitsKey{}, waits)
-	unreachable := make(map[*Store]bool) // clients without a cluster, each of whose calls would take its whole timeout
+	// A client waits for each removal. After a timeout, it skips the others of that map, which could each take as long.
+	type target struct {
+		store *Store
+		m     *Shared
+	}
+	hasTimedOut := make(map[target]bool)
 	for _, r := range removals {
 		var sendErr error
+		t := target{r.store, r.m}
 		switch {
 		case !r.store.IsClient():
 			sendErr = r.send(ctx)
-		case !unreachable[r.store]:
+		case !hasTimedOut[t]:
 			sendErr = r.send(context.Background())
-			unreachable[r.store] = errors.Is(sendErr, errs.ErrTimeout)
+			hasTimedOut[t] = errors.Is(sendErr, context.DeadlineExceeded)
 		}
 		err = cmp.Or(err, sendErr)
 	}

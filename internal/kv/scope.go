@@ -33,13 +33,19 @@ type commitScope struct {
 
 // A removal is an invalidation that waits for the end of a scope. It counts as a running write of its store.
 type removal struct {
-	store     *Store
-	send      func(context.Context) error
-	mayRepeat bool
-	keyBytes  int // the memory of the keys that send retains
+	store    *Store
+	m        *Shared // identifies the map; nil for tags
+	send     func(context.Context) error
+	keyBytes int // the memory of the keys that send retains
 }
 
+// mayRepeat reports whether r may be sent again. A tag applies to all maps, so its repeat could remove a later session.
+func (r removal) mayRepeat() bool { return r.m != nil }
+
 type commitScopeKey struct{}
+
+// IsScopeKey reports whether key is the one under which a context holds its scope.
+func IsScopeKey(key any) bool { return key == commitScopeKey{} }
 
 // InScope reports whether ctx belongs to a call of AroundCommit that is still running.
 func InScope(ctx context.Context) bool { return scopeOf(ctx) != nil }
@@ -110,7 +116,7 @@ func (m *Map) AfterCommit(ctx context.Context, keyBytes int, send func(context.C
 	if m.Authoritative {
 		return send(guard.Context(ctx))
 	}
-	return removal{store: m.Store, send: send, mayRepeat: true, keyBytes: keyBytes}.collectOrSend(ctx)
+	return removal{store: m.Store, m: m.Shared, send: send, keyBytes: keyBytes}.collectOrSend(ctx)
 }
 
 // InvalidateAfterCommit is [Map.Invalidate] at the end of the scope of ctx. It may modify and retain the slice.
@@ -134,8 +140,6 @@ func (m *Map) InvalidateAllAfterCommit(ctx context.Context) error {
 }
 
 // InvalidateTagsAfterCommit is [Store.InvalidateTags] at the end of the scope of ctx. It rejects invalid tags at once.
-//
-// It is never repeated: a tag applies to all maps of the cluster, so a repeat could remove a later session.
 func (s *Store) InvalidateTagsAfterCommit(ctx context.Context, names []string) error {
 	if err := checkTagNames(names); err != nil {
 		return errs.Wrap("invalidating tags", "", err)

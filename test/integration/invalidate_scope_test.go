@@ -317,11 +317,21 @@ func TestOnlyAFailedScopeIsRepeatedAndOnlyOnce(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	runRowKinds(t, func(t *testing.T, s *rowService) {
-		for late, invalidate := range []func(context.Context) error{
-			func(ctx context.Context) error { return s.rows.Invalidate(ctx, "k") },
-			s.rows.InvalidateAll,
+		for late, write := range []func(){
+			func() { s.failWrite(s.rows.InvalidateAll) },
+			func() {
+				defer func() { _ = recover() }()
+				s.failWrite(func(ctx context.Context) error { panic(s.rows.Invalidate(ctx, "k")) })
+			},
+			func() { // the function hides its timeout
+				ok(t, s.cache.AroundCommit(within(t, time.Second), func(ctx context.Context) error {
+					<-ctx.Done()
+					return s.rows.Invalidate(ctx, "k")
+				}))
+			},
 		} {
-			s.failWrite(invalidate)
+			write()
+			awaitStores()
 			s.want("k", late)
 			s.committed.Add(1)
 			time.Sleep(61 * time.Second)
@@ -329,9 +339,9 @@ func TestOnlyAFailedScopeIsRepeatedAndOnlyOnce(t *testing.T) {
 		}
 		ok(t, s.cache.AroundCommit(ctx, func(ctx context.Context) error { return s.rows.Invalidate(ctx, "k") }))
 		awaitStores()
-		s.want("k", 2)
+		s.want("k", 3)
 		time.Sleep(61 * time.Second)
-		s.wantCached(2)
+		s.wantCached(3)
 	})
 }
 
@@ -357,6 +367,24 @@ func TestRepeatsAreLimitedByTheirMemory(t *testing.T) {
 	})
 }
 
+// A client has no queue, so it must send the invalidations of a healthy map although those of another have timed out.
+func TestScopeOfAClientTimesOutOncePerMap(t *testing.T) {
+	runRows(t, func(t *testing.T, s *rowService) {
+		client := newClient(t, s.Cluster)
+		rows := open[string, int](t, client, "rows", rowTags)
+		other := open[string, int](t, client, "other")
+		s.Isolate("job")
+		time.AfterFunc(11*time.Second, s.Heal)
+		wantFasterThan(t, 15*time.Second, func() {
+			wantErr(t, client.AroundCommit(ctx, func(ctx context.Context) error {
+				s.committed.Store(1)
+				return errors.Join(other.Invalidate(ctx, "a"), other.Invalidate(ctx, "b"), rows.Invalidate(ctx, "k"))
+			}), context.DeadlineExceeded)
+		})
+		s.want("k", 1)
+	})
+}
+
 func TestHitBesideAScopeDoesNotAllocate(t *testing.T) {
 	skipUnderRace(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -366,8 +394,13 @@ func TestHitBesideAScopeDoesNotAllocate(t *testing.T) {
 		request := withUncommitted(ctx, 0)
 		load := loadValue(2)
 		ok(t, cache.AroundCommit(ctx, func(context.Context) error {
-			atMost(t, "allocations", testing.AllocsPerRun(100, func() { _, _ = m.GetOrLoad(request, "k", load) }), 0)
-			return nil
+			wantNoAllocation := func(ctx context.Context, _ string) (int, error) {
+				atMost(t, "allocations", testing.AllocsPerRun(100, func() { _, _ = m.GetOrLoad(ctx, "k", load) }), 0)
+				return 0, nil
+			}
+			_, _ = wantNoAllocation(request, "")
+			_, err := m.GetOrLoad(request, "outer", wantNoAllocation) // a nested hit
+			return err
 		}))
 	})
 }
