@@ -28,6 +28,15 @@ func (f *fixture) wantFallback(m loadingMap, err error) {
 	f.start(m, 1, failing(quick, err).load).want(1)
 }
 
+// wantFallbackInOutage expects the cached value of key 1 for several minutes in which no load succeeds.
+func (f *fixture) wantFallbackInOutage(m loadingMap) {
+	f.Helper()
+	for range 3 {
+		f.wantFallback(m, errRefused)
+		time.Sleep(overAMinute)
+	}
+}
+
 // A batchingMap reads each key with GetOrLoadMany.
 type batchingMap struct{ intMap }
 
@@ -147,10 +156,7 @@ func TestColdEntryIsAFallbackInALaterOutage(t *testing.T) {
 		for outage := range 2 {
 			time.Sleep(5 * time.Minute)
 			f.succeed(m, 100+outage)
-			for range 3 {
-				f.wantFallback(m, errRefused)
-				time.Sleep(overAMinute)
-			}
+			f.wantFallbackInOutage(m)
 		}
 	})
 }
@@ -165,10 +171,8 @@ func TestFallbackSurvivesAnEarlySuccess(t *testing.T) {
 			f.succeed(m, 100+i)
 			time.Sleep(10 * time.Second)
 		}
-		for range 3 {
-			time.Sleep(overAMinute)
-			f.wantFallback(m, errRefused)
-		}
+		time.Sleep(overAMinute)
+		f.wantFallbackInOutage(m)
 	})
 }
 
