@@ -106,6 +106,21 @@ func TestWriteGetsTheProgramsTTL(t *testing.T) {
 	})
 }
 
+// The default map, for example, is opened without options before the program can pass any.
+func TestNewKeyGetsTheProgramsTags(t *testing.T) {
+	inCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
+		untagged := numbersAt(t, c.Node("n1"))
+		tagged := numbersAt(t, c.Node("n1"), imdgo.TagsFunc(func(string, int) []string { return []string{"all"} }))
+		check(t, untagged.Set(t.Context(), "other", 1))
+		operatorAt(t, c.Node("n1")).do("PUT /v1/maps/numbers/entries/k", "3", 204)
+		for _, m := range []*imdgo.Map[string, int]{untagged, tagged} {
+			if got, _ := m.Get("k"); got != 3 {
+				t.Errorf("got %d, want 3", got)
+			}
+		}
+	})
+}
+
 func TestEntryWithMaxIdleAlwaysExpires(t *testing.T) {
 	inCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
 		numbersAt(t, c.Node("n1"), imdgo.MaxIdle(time.Hour))

@@ -49,6 +49,9 @@ func (m *Map) HandleFor(old group.Entry) *Map {
 		}
 		return &h
 	}
+	if slices.ContainsFunc(handles, func(h Map) bool { return h.HasTags() }) { // all handles can read what those write
+		handles = slices.DeleteFunc(handles, func(h Map) bool { return !h.HasTags() })
+	}
 	i := slices.IndexFunc(handles, func(h Map) bool { return h.Target.Format == old.Format })
 	if i < 0 {
 		latest := m.Target.Format.Encoding()
