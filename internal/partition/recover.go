@@ -21,7 +21,7 @@ func (p *Partitions) RetainReplicas(m *membership.Member, survivors []transport.
 	h := &processRef{p.self(m), m.Metadata().Cluster(), survivors}
 	if old := p.previousProcess.Load(); old != nil &&
 		!slices.ContainsFunc(p.All(), func(q *Partition) bool { return q.hasReplica.Load() }) &&
-		slices.ContainsFunc(p.All(), func(q *Partition) bool { return q.retainedEpoch.Load() > 0 }) {
+		p.HasRetainedReplicas() {
 		h = &processRef{id: old.id, cluster: old.cluster} // this cluster never adopted the replicas
 	}
 	p.previousProcess.Store(h)
@@ -31,6 +31,11 @@ func (p *Partitions) RetainReplicas(m *membership.Member, survivors []transport.
 			"within a few seconds",
 			"event", "recovery_persist_failed", "error", err)
 	}
+}
+
+// HasRetainedReplicas reports whether this node holds replicas of a previous cluster in memory.
+func (p *Partitions) HasRetainedReplicas() bool {
+	return slices.ContainsFunc(p.All(), func(q *Partition) bool { return q.retainedEpoch.Load() > 0 })
 }
 
 // retain seals (permanently stops) this node's replica when its cluster is replaced, and keeps the state and
