@@ -88,7 +88,8 @@ func (c *Config) CheckCluster(awaitMismatch func() error) error {
 	}
 	if err := awaitMismatch(); err != nil {
 		return fmt.Errorf("%w: stop the rolling restart, or it may lose all entries: to add or change %s, stop all "+
-			"instances first; docs/security.md shows how to keep the entries: %v", errs.ErrRejected, secretEnv, err)
+			"instances first; docs/security.md shows how to keep the entries; if the secret is unchanged, check "+
+			"whether a listed address leads to another deployment: %v", errs.ErrRejected, secretEnv, err)
 	}
 	return nil
 }
