@@ -103,8 +103,8 @@ func (vs *visitors) renew(id transport.NodeID, isActive bool) {
 	}
 }
 
-// update forgets the visitors that have joined or gone. It returns the ID of an outsider, or "" if there is none, and
-// whether the previous update had found none.
+// update ends the visits of those that have joined or gone. It returns the ID of an outsider, or "" if there is none,
+// and whether the previous update had found none.
 func (vs *visitors) update(hasJoined func(*visitor) bool) (outsider transport.NodeID, isNew bool) {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
@@ -112,8 +112,10 @@ func (vs *visitors) update(hasJoined func(*visitor) bool) (outsider transport.No
 	vs.outsider = ""
 	var remaining []*visitor
 	for _, v := range vs.all {
+		// A duplicate that has just left the cluster still seems to have joined, and will not introduce itself again.
+		// So the visitor stays known until it is silent, and its next contact starts a new visit.
 		if hasJoined(v) {
-			continue
+			v.first = time.Time{}
 		}
 		if v.hasGone() {
 			if v.hasStayed() {

@@ -91,3 +91,20 @@ func TestEachDuplicateIsRenewed(t *testing.T) {
 		}
 	})
 }
+
+// A member leaves as a duplicate, and introduces itself to the owner of its name while it is still checked in.
+func TestFormerMemberBecomesAnOutsider(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p Process
+		duplicate := rpc.Sender{Addr: "a:1", Incarnation: 1, Origin: 1}
+		p.visitors.observe(duplicate, false)
+		p.visitors.update(func(*visitor) bool { return true })
+		for range 21 {
+			p.visitors.renew(duplicate.ID(), true)
+			time.Sleep(time.Second)
+		}
+		if got, _ := p.visitors.update(neverJoins); got != duplicate.ID() {
+			t.Errorf("the outsider is %q, want %q", got, duplicate.ID())
+		}
+	})
+}
