@@ -15,12 +15,17 @@ import (
 // So a load encodes only as much as its map can hold. The callers get the other values as the function has returned
 // them, and those are not cached.
 
-// maxWastedBytes limits what one load encodes of values that then turn out to be too large. A few of those must not
-// keep the others from being cached.
-const maxWastedBytes = 2 * value.MaxBytes
+// maxWastedBytes limits what one load encodes of values that then turn out to be too large. Those are loaded again at
+// every call, so they must not keep the small ones from being cached. Beyond the limit, each value therefore still gets
+// an equal share of as many bytes again.
+const maxWastedBytes = value.MaxBytes
 
-var errBatchTooLarge = errors.New("GetOrLoadMany has loaded more than the map can hold: pass fewer keys, or raise " +
-	"the memory budget, MaxBytes or WithMaxValueSize")
+var (
+	errBatchTooLarge = errors.New("GetOrLoadMany has loaded more than the map can hold: pass fewer keys, or raise " +
+		"the memory budget or MaxBytes")
+	errManyOversized = errors.New("GetOrLoadMany has loaded many values that are too large, so it caches only the " +
+		"small ones among the rest: pass fewer keys, or raise WithMaxValueSize")
+)
 
 // A quota limits how much of the values of one load is encoded.
 type quota struct {
@@ -28,6 +33,7 @@ type quota struct {
 	perValue int   // the size in bytes of the largest value
 	room     int64 // the bytes that are left for all values
 	wasted   int
+	share    int // replaces perValue after maxWastedBytes
 }
 
 // newQuota returns the quota for a load of n values. A single value is encoded even if it is somewhat too large to
@@ -37,16 +43,20 @@ func newQuota(m *kv.Map, n int) quota {
 	if n > 1 {
 		q.perValue = m.Store.Config.MaxValue
 		q.room = max(q.room, m.Capacity())
+		q.share = min(q.perValue, maxWastedBytes/n)
 	}
 	return q
 }
 
-func (q *quota) isSpent() bool { return q.room <= 0 || q.wasted >= maxWastedBytes }
+func (q *quota) isSpent() bool { return q.room <= 0 }
 
 // limit returns the size in bytes at which the encoding of the next value must stop.
 func (q *quota) limit() int {
-	if q.isSpent() {
+	switch {
+	case q.isSpent():
 		return 0
+	case q.wasted >= maxWastedBytes:
+		return q.share
 	}
 	return q.perValue
 }
@@ -58,6 +68,8 @@ func (q *quota) charge(r *result) {
 		r.dropBytes(errBatchTooLarge)
 	case len(r.Bytes) > q.perValue:
 		r.dropBytes(value.LimitError{Limit: q.perValue})
+	case r.isOversized() && q.limit() < q.perValue:
+		r.dropBytes(errManyOversized)
 	case r.isOversized():
 		q.wasted += q.perValue
 	case q.isRaw:
@@ -74,8 +86,11 @@ func (r *result) dropBytes(reason error) {
 // isOversized reports whether a quota has kept the value of r from being encoded.
 func (r *result) isOversized() bool {
 	_, exceedsLimit := r.Err.(value.LimitError)
-	return exceedsLimit || r.Err == errBatchTooLarge
+	return exceedsLimit || r.isOverQuota()
 }
+
+// isOverQuota reports whether the value of r was not encoded because of the other values of its load.
+func (r *result) isOverQuota() bool { return r.Err == errBatchTooLarge || r.Err == errManyOversized }
 
 // resultFor returns the result of fl as r may have it. An oversized value has no bytes to decode a copy from, so the
 // callers share the original wherever they would share a hit. Each would otherwise run a query of its own.
