@@ -19,11 +19,16 @@ import (
 // maxContextDepth ends the search for the root of a context that refers to its own child.
 const maxContextDepth = 1000
 
+// fetchKey is the key under which the context of a load function holds its fetch. Unlike a scope, that is also found
+// by the calls of another cache, and after the function has returned.
+type fetchKey struct{}
+
 // callerValues gives the loads of a request the values of its context.
 type callerValues struct {
 	// ctx is nil in a map with RefreshAfter. A refresh starts when its caller returns, so it can have no values. The
 	// first load gets none either, so that a function that needs them fails on its first use.
-	ctx context.Context
+	ctx    context.Context
+	origin *fetch // the one from whose function's context ctx descends, or nil
 
 	mu       sync.Mutex // guards the fields below; held while ctx is read, so that the caller cannot return meanwhile
 	hasLeft  bool
@@ -77,9 +82,9 @@ func (c *loadContext) callerValue(key any) any {
 	return v
 }
 
-// hasLostValues reports whether the values are gone for the caller of f, or of a load in which that call is nested.
+// hasLostValues reports whether the values are gone for the caller of f, or of a load that has passed them on.
 func (f *fetch) hasLostValues() bool {
-	for ; f != nil && !f.isRefresh() && f.owner.values.ctx != nil; f = f.owner.outerFetch {
+	for ; f != nil && !f.isRefresh() && f.owner.values.ctx != nil; f = f.owner.values.origin {
 		if f.owner.values.areGone() {
 			return true
 		}
@@ -88,7 +93,7 @@ func (f *fetch) hasLostValues() bool {
 }
 
 // interrupt cancels a load that has lost its values. The other callers load for themselves. An owner that still waits
-// is a nested call, and fails, because its next load would lack the values too.
+// has its context from another load, and fails, because its next load would lack the values too.
 func (f *fetch) interrupt() {
 	f.group.mu.Lock()
 	isRunning := !f.isFinished && !f.isAbandoned
@@ -99,8 +104,8 @@ func (f *fetch) interrupt() {
 	f.group.mu.Unlock()
 	if isRunning && f.Store.LogLimiter.Allow("reused\n"+f.Name) {
 		f.Store.Log.Warn("canceled a load that outlived its caller, because the server may have reused the caller's "+
-			"context; to cache slow loads, pass c.Request.Context() with Gin, or c.Context() with Fiber",
-			"event", "load_context_reused", "map", f.Name)
+			"context; to cache slow loads, pass c.Request.Context() with Gin, c.Context() with Fiber v3, or "+
+			"c.UserContext() with Fiber v2", "event", "load_context_reused", "map", f.Name)
 	}
 }
 

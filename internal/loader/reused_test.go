@@ -1,6 +1,7 @@
 package loader_test
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"testing"
@@ -67,6 +68,7 @@ func TestLoadDoesNotReadAReusedContext(t *testing.T) {
 		f.wantStored(inner, 2, 0)
 		f.wantStored(m, 3, 3) // it has asked for no value
 		f.equal("warnings", f.log.count("event=load_context_reused map=m"), 1)
+		f.equal("advice for Fiber v2", f.log.count("c.UserContext() with Fiber v2") > 0, true)
 	})
 }
 
@@ -114,4 +116,36 @@ func TestLoadKeepsTheValuesOfOtherContexts(t *testing.T) {
 		f.wantStored(m, 1, 1)
 		f.wantStored(m, 2, 1)
 	})
+}
+
+// Neither call counts as nested, but both get their values through the context of the outer load.
+func TestPrefetchAndOtherCacheNoticeLostValues(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m, inner, other := f.replicated(0, "m"), f.replicated(0, "inner"), f.replicated(1, "other")
+		innerErrs := make(chan error, 2)
+		prefetch := func(ctx context.Context, key int) (int, error) {
+			f.calls.Go(func() {
+				time.Sleep(slow)
+				_, err := inner.GetOrLoad(context.WithoutCancel(ctx), key, loadTenantOrDefault)
+				innerErrs <- err
+			})
+			return 1, nil
+		}
+		f.startWith(new(pooledContext), m, 1, prefetch).want(1)
+		f.giveUp(new(pooledContext), m, 2, func(ctx context.Context, key int) (int, error) {
+			v, err := other.GetOrLoad(context.WithoutCancel(ctx), key, loadTenantOrDefault)
+			innerErrs <- err
+			return v, err
+		})
+		f.wantErr(<-innerErrs, context.Canceled)
+		f.wantErr(<-innerErrs, context.Canceled)
+		f.wantStored(inner, 1, 0)
+		f.wantStored(other, 2, 0)
+	})
+}
+
+// loadTenantOrDefault never returns 0, which wantStored takes for no entry.
+func loadTenantOrDefault(ctx context.Context, key int) (int, error) {
+	tenant, err := loadTenant(ctx, key)
+	return cmp.Or(tenant, -1), err
 }
