@@ -224,3 +224,51 @@ func TestFailuresOfAnEarlierDoubtDoNotCount(t *testing.T) {
 		f.wantQueries(db, 1)
 	})
 }
+
+// A page is built from a cached price, so its load succeeds although the source is down.
+func TestLoadFromNestedHitsEndsNoFallback(t *testing.T) {
+	testtier.Long(t)
+	run(t, 3, func(f *fixture) {
+		pages, prices := f.replicated(0, "pages"), f.replicated(0, "prices")
+		f.makeOverdue(pages, prices)
+		f.succeed(prices, 2)
+		time.Sleep(settle)
+		down := failing(quick, errRefused)
+		pageWith := func(price int) loadFunc {
+			return func(ctx context.Context, _ int) (int, error) { return prices.GetOrLoad(ctx, price, down.load) }
+		}
+		for i := range 3 {
+			f.start(pages, 1, pageWith(1)).want(1)
+			time.Sleep(time.Second)
+			f.start(pages, 100+i, pageWith(2)).want(1)
+			time.Sleep(overAMinute)
+		}
+		f.wantQueries(down, 3)
+	})
+}
+
+func TestLoadsThatMayReachTheSourceEndAFallback(t *testing.T) {
+	testtier.Long(t)
+	run(t, 3, func(f *fixture) {
+		inner := f.replicated(0, "inner")
+		db := newDatabase(quick)
+		ignoresContext := f.ignoringContext(db)
+		missesInner := func(ctx context.Context, key int) (int, error) { return inner.GetOrLoad(ctx, key, db.load) }
+		queriesAfterHit := func(ctx context.Context, key int) (int, error) {
+			_, err := missesInner(ctx, 100)
+			f.wantErr(err, nil)
+			return db.load(ctx, key)
+		}
+		maps := []loadingMap{f.replicated(0, "a"), f.replicated(0, "b"), f.replicated(0, "c")}
+		f.makeOverdue(maps...)
+		for i, load := range []loadFunc{ignoresContext, missesInner, queriesAfterHit} {
+			for round := range 2 {
+				f.wantFallback(maps[i], errRevoked)
+				time.Sleep(time.Second)
+				f.start(maps[i], 100+round, load).want(100)
+				time.Sleep(overAMinute)
+			}
+			f.start(maps[i], 1, failing(quick, errRevoked).load).wantErr(errRevoked)
+		}
+	})
+}
