@@ -87,8 +87,8 @@ func (p *planner) generateHandovers() *handovers {
 	size := oneOf(p, 3, 3, 3, 4, 5)
 	replicas := oneOf(p, 1, 2, 2, 2, 3)
 	s := &service{name: "shop", namespace: "production", firstName: 'a', discovery: byName, durable: true,
-		maxVoters: 5, deadTimeout: time.Hour,
-		options: []imdgo.Option{imdgo.WithReplicationFactor(replicas), imdgo.WithPartitionCount(fewPartitions)}}
+		maxVoters: 5, deadTimeout: time.Hour, replicas: replicas,
+		options: []imdgo.Option{imdgo.WithPartitionCount(fewPartitions)}}
 	p.addService(s)
 	p.latency = oneOf(p, 2*ms, 8*ms)
 	h := &handovers{service: s, pace: oneOf(p, 10*ms, 60*ms, 300*ms, 1500*ms),

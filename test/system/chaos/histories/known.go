@@ -16,7 +16,7 @@ const (
 	// Seed 185162; see knownSplit.
 	unmergedExtras = "unlisted nodes with data directories took names from stale DNS, and their cluster did not merge"
 	// Seed 210115; see knownLoss.
-	youngerWon = "a voter that had taken a name from stale DNS left during a merge, so the younger cluster won"
+	youngerWon = "a voter with a name from stale DNS left during a merge, so the older cluster lost its quorum"
 	// Seed 250732; see knownBootstrap.
 	seedCountedTwice = "an unlisted node took the alias of a seed from stale DNS, and a bootstrap counted both"
 	// Seed 250404; see knownDelay.
@@ -80,13 +80,21 @@ func (s *service) knownLoss(lost write, final string) string {
 		leftDuringMerge := func(v view) bool {
 			wasVoter := s.clusterOf(v) == older && slices.Contains(v.voters, v.id)
 			isDuringMerge := s.formations[younger].at <= v.at && v.at <= m.to+maxLag
-			return wasVoter && isDuringMerge && v.node.tookName(v.id, v.at)
+			return wasVoter && isDuringMerge && v.node.tookName(v.id, v.at) && s.costQuorum(v)
 		}
 		if slices.ContainsFunc(s.duplicates, leftDuringMerge) {
 			return youngerWon
 		}
 	}
 	return ""
+}
+
+// costQuorum reports whether no quorum ran after the incarnation whose last view is v. The caller holds mu.
+func (s *service) costQuorum(v view) bool {
+	survivors := slices.DeleteFunc(slices.Clone(v.voters), func(id string) bool {
+		return id == v.id || slices.ContainsFunc(s.exits, func(e exit) bool { return e.id == id && e.at <= v.at })
+	})
+	return v.lacksQuorum(survivors)
 }
 
 // knownBootstrap returns the known fault, if any, for which a bootstrap left out a majority of a list of seeds. It left

@@ -75,7 +75,9 @@ func TestKnownLoss(t *testing.T) {
 		r.form("2", "", 100*sec, r.d, r.e)
 		r.form("3", "", 110*sec, r.d, r.e)
 		r.merges = []split{{clusters: [2]string{"1", "2"}, span: span{102 * sec, 102 * sec}, merged: true}}
-		r.duplicates = []view{{at: 104 * sec, node: r.b, id: takenID, seenCluster: "1", voters: []string{takenID}}}
+		r.duplicates = []view{{at: 104 * sec, node: r.b, id: takenID, seenCluster: "1",
+			voters: []string{takenID, "a1", "c1"}}}
+		r.lose(103*sec, r.c)
 		return r
 	}
 	recognize := func(r *record) string { return r.knownLoss(write{cluster: "1"}, "2") }
@@ -87,6 +89,7 @@ func TestKnownLoss(t *testing.T) {
 		"no node left":             func(r *record) { r.duplicates = nil },
 		"it had its own name":      func(r *record) { r.duplicates[0].node = r.a },
 		"it did not vote":          func(r *record) { r.duplicates[0].voters = nil },
+		"a quorum remained":        func(r *record) { r.exits = nil },
 		"it left the other":        func(r *record) { r.duplicates[0].seenCluster = "2" },
 		"it left before the split": func(r *record) { r.duplicates[0].at = 99 * sec },
 		"it left after the merge":  func(r *record) { r.duplicates[0].at = 108 * sec },

@@ -82,6 +82,17 @@ func (s *service) hasSilentMember(wasMember func(exit) bool) bool {
 	})
 }
 
+// countDownWith returns how many members of e's cluster have been down together with e, including e. One that had just
+// been removed counts too, because its replicas may not have been rebuilt. The caller holds mu.
+func (s *service) countDownWith(e exit) (count int) {
+	for _, other := range s.exits {
+		if s.clusters[other.id] == s.clusters[e.id] && cmp.Or(s.removed[other.id], forever) > e.at-maxLag {
+			count++
+		}
+	}
+	return count
+}
+
 // survivorAwaitedUntil returns until when a partition may wait for a member that survived a recovery, but exited before
 // it accepted a write in the new cluster. It returns 0 if there is no such member. The caller holds mu.
 func (s *service) survivorAwaitedUntil() time.Duration {

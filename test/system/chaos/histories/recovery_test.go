@@ -65,6 +65,10 @@ func TestPartitionsAwaitOnlySilentMembers(t *testing.T) {
 		"they are silent":         {func(*record) {}, true},
 		"they refuse connections": {func(r *record) { clear(r.blackholed) }, false},
 		"they have closed":        {func(r *record) { clear(r.crashAddrs) }, false},
+		"only one is down": {func(r *record) {
+			r.exits = r.exits[:1]
+			r.running[r.e] = &process{}
+		}, false},
 		"the silent one has been removed": {func(r *record) {
 			delete(r.blackholed, r.crashAddrs["d1"])
 			r.removed["e1"] = 10 * sec

@@ -133,8 +133,8 @@ func TestDataDirectoriesAtStaticIPs(t *testing.T) {
 // are not ready until the partition has stopped waiting for it.
 func TestSeedsAwaitAVanishedReplica(t *testing.T) {
 	play(t, func(p *planner) {
-		s := &service{firstName: 'a', discovery: byName,
-			options: []imdgo.Option{imdgo.WithReplicationFactor(1), imdgo.WithPartitionCount(fewPartitions)}}
+		s := &service{firstName: 'a', discovery: byName, replicas: 1,
+			options: []imdgo.Option{imdgo.WithPartitionCount(fewPartitions)}}
 		seeds := p.addSeeds(s, 3)
 		s.deadTimeout = 2 * maxResume
 		x := s.addExtra()
