@@ -45,6 +45,7 @@ func hasOutsider(seed uint64) bool {
 type outsider struct {
 	*node
 	maps         []string      // one of each kind that the history uses
+	unaware      time.Duration // how long it may take itself for a member, and so make no contact
 	firstContact time.Duration // the latest time of its first contact
 }
 
@@ -104,6 +105,7 @@ func (p *planner) excludeOutsider(o *outsider) (cause string, start func()) {
 		return "with the advertised address " + o.wrongAddr, start
 	}
 	owner := oneOf(p, o.seeds...)
+	o.unaware = duplicateDelay
 	return "with the name of " + owner.name + " from stale DNS", func() { o.takeName(owner, addr) }
 }
 
@@ -127,12 +129,13 @@ func (p *planner) endOutsider(o *outsider, age time.Duration) (fate string, end 
 	delay := oneOf(p, 0, p.upTo(time.Minute))
 	switch p.IntN(3) {
 	case 0:
-		delay = max(delay, minOutsiderLife-age)
+		delay = max(delay, o.unaware+minOutsiderLife-age)
 		return fmt.Sprintf("crashes %v later", delay), func() {
 			time.Sleep(delay)
 			o.crash(false)
 		}
 	case 1:
+		delay = max(delay, o.unaware-age) // Close then makes contact for long enough
 		return fmt.Sprintf("closes %v later", delay), func() {
 			time.Sleep(delay)
 			_ = o.takeCache().Close() // it reports the lost invalidations
