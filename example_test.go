@@ -49,7 +49,7 @@ func Example() {
 
 	fmt.Println(prices.GetOrLoad(ctx, "tea", queryPrice)) // a miss loads it for all instances
 
-	err = cache.AroundCommit(ctx, func(ctx context.Context) error { // removes the old price everywhere, after the commit
+	err = cache.AroundCommit(ctx, func(ctx context.Context) error { // invalidates everywhere, after the commit
 		return errors.Join(updatePrice(ctx, "tea", 4), prices.Invalidate(ctx, "tea"))
 	})
 	if err != nil {

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"fmt"
-	"math"
 	"net/http"
 	"net/url"
 	"strings"
@@ -14,7 +13,6 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage/openapi"
-	"github.com/inelpandzic/imdgo/internal/testutil/edits"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -43,17 +41,7 @@ func (c *client) refuse(request, body, cause string) {
 	}
 }
 
-// test/system/edits has the other types.
-func TestWriteIsTheProgramsOrIsRefused(t *testing.T) {
-	testtier.Standard(t)
-	edits.Family[int]{
-		Values:    []int{1, math.MinInt},
-		Edits:     map[string]int{"127": 127},
-		NeedsType: map[string]int{"300": 300},
-		Wrong:     []string{`"7"`, "2.5"},
-	}.Run(t, func(c *imdgo.Cache) http.Handler { return Handler(c, WithoutAuth()) })
-}
-
+// test/system/edits has the generated writes of all types.
 func TestMemberWithoutTheTypeRefusesWhatMayNotFit(t *testing.T) {
 	inCluster(t, 2, func(t *testing.T, c *imdgotest.Cluster) {
 		check(t, numbersAt(t, c.Node("n1")).Set(t.Context(), "k", 200))

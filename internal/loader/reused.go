@@ -95,18 +95,24 @@ func (f *fetch) hasLostValues() bool {
 // interrupt cancels a load that has lost its values. The other callers load for themselves. An owner that still waits
 // has its context from another load, and fails, because its next load would lack the values too.
 func (f *fetch) interrupt() {
-	f.group.mu.Lock()
-	isRunning := !f.isFinished && !f.isAbandoned
-	if isRunning {
-		f.owner.aborted = errs.ErrCanceled
-		f.abandon()
-	}
-	f.group.mu.Unlock()
-	if isRunning && f.Store.LogLimiter.Allow("reused\n"+f.Name) {
+	wasRunning := f.failOwner()
+	if wasRunning && f.Store.LogLimiter.Allow("reused\n"+f.Name) {
 		f.Store.Log.Warn("canceled a load that outlived its caller, because the server may have reused the caller's "+
 			"context; to cache slow loads, pass c.Request.Context() with Gin, c.Context() with Fiber v3, or "+
 			"c.UserContext() with Fiber v2", "event", "load_context_reused", "map", f.Name)
 	}
+}
+
+// failOwner abandons f and fails its owner, unless f has ended.
+func (f *fetch) failOwner() (wasRunning bool) {
+	f.group.mu.Lock()
+	defer f.group.mu.Unlock()
+	if f.isFinished || f.isAbandoned {
+		return false
+	}
+	f.owner.aborted = errs.ErrCanceled
+	f.abandon()
+	return true
 }
 
 // hasOwnRoot reports whether ctx descends from an object with state, such as a server's, instead of from

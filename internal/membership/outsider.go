@@ -35,9 +35,6 @@ const (
 	maxVisitors = 1024
 )
 
-// outsiderProblem is the name of the event and the problem that report an outsider.
-const outsiderProblem = "outside_cluster"
-
 // A visitor is a process that contacts this node without being a member.
 type visitor struct {
 	origin uint64           // identifies the process, which takes a new ID after each failed attempt to join
@@ -144,7 +141,7 @@ func (vs *visitors) conflicts() []Conflict {
 }
 
 func outsiderConflict(outsider transport.NodeID) Conflict {
-	return newConflict(outsiderProblem, "a process that calls itself %s runs outside the cluster, so GetOrLoad "+
+	return newConflict("outside_cluster", "a process that calls itself %s runs outside the cluster, so GetOrLoad "+
 		"reloads each entry once a minute: stop that process, or correct its address or firewall", outsider.Name())
 }
 
@@ -195,5 +192,5 @@ func (m *Member) hasJoined(v *visitor) bool {
 // ReportsOutsider reports whether a member responds to the leader, and has told it of an outsider.
 func (m *Member) ReportsOutsider(member transport.NodeID) bool {
 	problems := m.Health.Table().Row(member).Stats.Problems
-	return slices.ContainsFunc(problems, func(p health.Problem) bool { return p.Name == outsiderProblem })
+	return slices.ContainsFunc(problems, func(p health.Problem) bool { return p.Name == "outside_cluster" })
 }

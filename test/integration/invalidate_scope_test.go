@@ -162,10 +162,10 @@ func TestUncommittedRowStaysInItsScope(t *testing.T) {
 			s.wantOn(tx, s.rows, "k", 7)
 			s.wantOn(tx, s.rows, "new", 7)
 			if m, isBatched := s.rows.(mapOf[int]); isBatched {
-				values, err := m.GetOrLoadMany(tx, []string{"k"}, func(_ context.Context, keys []string) (map[string]int,
-					error) {
+				load := func(_ context.Context, keys []string) (map[string]int, error) {
 					return valuesFor(keys, 7), nil
-				})
+				}
+				values, err := m.GetOrLoadMany(tx, []string{"k"}, load)
 				wantResults(t, result(values, err), "map[k:7] <nil>")
 			}
 			go func() {

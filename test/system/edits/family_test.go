@@ -1,9 +1,3 @@
-// Package edits generates an operator's writes for a value type, and checks one rule for each. The program then reads
-// exactly the value that was meant, with its schema version and its tags. Or the write is refused with a cause, and
-// changes nothing.
-//
-// The writes are the product of the values, the places and the routes. The program runs on n1 and n2, the operator
-// talks to n1 or to n3, which has not opened the map, and n2 checks the result.
 package edits
 
 import (
@@ -20,6 +14,13 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
+
+// This file generates an operator's writes for a value type, and checks one rule for each. The program then reads
+// exactly the value that was meant, with its schema version and its tags. Or the write is refused with a cause, and
+// changes nothing.
+//
+// The writes are the product of the values, the places and the routes. The program runs on n1 and n2, the operator
+// talks to n1 or to n3, which has not opened the map, and n2 checks the result.
 
 // A Family describes the writes for one value type. Each JSON text is written over Values[0].
 type Family[V any] struct {
