@@ -24,7 +24,7 @@ func (s *Store) mayHaveTaggedSessions() bool {
 		return true
 	}
 	registrations := s.node.MetadataState().Registry.Registrations()
-	if len(registrations) == 0 { // this node may have yet to learn the maps of its cluster
+	if len(registrations) == 0 && !s.node.IsServing() { // it has yet to learn the maps of its cluster
 		return true
 	}
 	for id, r := range registrations {
