@@ -7,6 +7,7 @@ import (
 	"net/rpc"
 	"os"
 	"os/exec"
+	"runtime"
 	"sync"
 	"time"
 )
@@ -34,14 +35,36 @@ func StartWith(cmd *exec.Cmd, start func(*exec.Cmd) error) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := start(cmd); err != nil {
+	release, err := startOnOwnThread(cmd, start)
+	if err != nil {
 		return nil, err
+	}
+	wait := func() error {
+		defer release()
+		return cmd.Wait()
 	}
 	client := rpc.NewClient(struct {
 		io.Reader
 		io.WriteCloser
 	}{out, in})
-	return &Process{Cmd: cmd, Client: client, wait: sync.OnceValue(cmd.Wait)}, nil
+	return &Process{Cmd: cmd, Client: client, wait: sync.OnceValue(wait)}, nil
+}
+
+// startOnOwnThread calls start on a thread that no other goroutine can use until release is called. Linux kills a child
+// when the thread that has started it exits, and any goroutine that enters a network namespace ends its thread.
+func startOnOwnThread(cmd *exec.Cmd, start func(*exec.Cmd) error) (release func(), err error) {
+	started := make(chan error)
+	released := make(chan struct{})
+	go func() {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		err := start(cmd)
+		started <- err
+		if err == nil {
+			<-released
+		}
+	}()
+	return func() { close(released) }, <-started
 }
 
 // Go starts a call to a method of the receiver that the child has passed to [Serve]. A nil result discards the reply.
