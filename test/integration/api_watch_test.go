@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -221,11 +222,11 @@ func TestWatchResumesAfterDisconnection(t *testing.T) {
 	for name, outage := range map[string]struct {
 		filler int // number of 10 KB values that the node misses
 		time   time.Duration
-		resets int
+		resets []int // a long outage adds one after 6 to 11 s, and then one every 5 s
 	}{
-		"the log has the changes":      {0, 3 * time.Second, 1},
-		"the node installs a snapshot": {400, time.Second, 2},
-		"the node is removed":          {0, 2 * deadMemberTimeout, 2},
+		"the log has the changes":      {0, 3 * time.Second, []int{1}},
+		"the node installs a snapshot": {400, time.Second, []int{2}},
+		"the node is removed":          {0, 2 * deadMemberTimeout, []int{2 + 22, 2 + 23}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -251,7 +252,9 @@ func TestWatchResumesAfterDisconnection(t *testing.T) {
 				c.WaitReady()
 				countUp(t, m, 21, 30)
 				for _, r := range mirrors {
-					wantResults(t, result(r.waitFor(t, 30)), result(outage.resets))
+					if got := r.waitFor(t, 30); !slices.Contains(outage.resets, got) {
+						t.Errorf("%d resets, want one of %v", got, outage.resets)
+					}
 				}
 			})
 		})
