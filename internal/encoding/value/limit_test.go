@@ -22,7 +22,7 @@ func (c *careless) DecodeMsgpack(d *msgpack.Decoder) error { return d.Skip() }
 func TestEncodingStopsJustBeyondItsLimit(t *testing.T) {
 	text := strings.Repeat("x", 40)
 	codec := mustCodec[any](t)
-	values := []any{text, []byte(text), []string{text, text}, []any{1, 2.5, nil, true, 1 << 40}, careless(text),
+	values := []any{text, []byte(text), []string{text, text}, []any{1, 2.5, nil, true, 1 << 30}, careless(text),
 		map[string]any{"a": text, "b": 1}, map[int]string{1: text, 2: text}, garbage("\xa3abc"), struct{ A, B int }{}}
 	for _, v := range values {
 		whole, err := codec.Encode(v)
