@@ -31,7 +31,7 @@ var noWait = func() context.Context {
 
 // runningWrites tells Close whether an invalidation may still be missing.
 type runningWrites struct {
-	count   atomic.Int64 // the calls of AroundCommit, and the removals that have yet to be sent or repeated
+	count   atomic.Int64 // the calls of AroundCommit, and the removals that have yet to be sent
 	drained wait.Signal
 
 	closing    context.Context // canceled when Close starts
@@ -87,8 +87,9 @@ func (s *Store) beginClose(ctx context.Context) (wasClosed bool, lost error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(s.Config.Timeout, minCloseTimeout))
 	defer cancel()
+	notRepeated := s.repeats.await(ctx)
 	// Wait even if the node has found no cluster so far. It may be about to, and the entries there would stay stale.
-	lost = errors.Join(running, s.invalidations.Flush(ctx))
+	lost = errors.Join(running, notRepeated, s.invalidations.Flush(ctx))
 	wasClosed = s.closed.Swap(true)
 	if lost != nil {
 		return wasClosed, lost

@@ -1,10 +1,13 @@
 package kv
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
+	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -29,7 +32,7 @@ var errTooManyRepeats = errors.New("too many database writes have failed in the 
 // RetainedSize estimates the memory of an encoded key that a scope has collected.
 func RetainedSize(key string) int { return keyOverhead + len(key) }
 
-// A repeat is a removal that waits to be sent again. It counts as a running write of its store.
+// A repeat is a removal that waits to be sent again.
 type repeat struct {
 	removal
 	due time.Time
@@ -39,6 +42,8 @@ func (r repeat) size() int { return repeatOverhead + r.keyBytes }
 
 // A repeatQueue holds repeats in the order of their due times. One goroutine serves it while it is not empty.
 type repeatQueue struct {
+	drained wait.Signal
+
 	mu      sync.Mutex // guards the fields below
 	repeats []repeat
 	bytes   int
@@ -62,7 +67,6 @@ func (s *Store) queueRepeat(r removal) {
 			return
 		}
 	}
-	s.writes.begin()
 	added := repeat{r, time.Now().Add(repeatDelay)}
 	q.repeats = append(q.repeats, added)
 	q.bytes += added.size()
@@ -77,7 +81,6 @@ func (s *Store) sendRepeats() {
 			s.warnNotRepeated(err)
 		}
 		hasMore = s.repeats.dropFirst()
-		s.writes.end()
 	}
 }
 
@@ -86,6 +89,22 @@ func (s *Store) warnNotRepeated(err error) {
 		s.Log.Warn("did not repeat the invalidations of a failed database write, so a late commit can stay stale",
 			"event", "invalidations_not_repeated", "error", err)
 	}
+}
+
+// await waits until all repeats have been sent. Close must have started, or that takes up to repeatDelay.
+func (q *repeatQueue) await(ctx context.Context) error {
+	isDrained := q.drained.Await(ctx, q.isEmpty)
+	if !isDrained {
+		return fmt.Errorf("the invalidations of failed database writes were not all repeated: %w",
+			errs.WithContext(ctx, errs.ErrTimeout))
+	}
+	return nil
+}
+
+func (q *repeatQueue) isEmpty() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.repeats) == 0
 }
 
 func (q *repeatQueue) first() repeat {
@@ -103,6 +122,7 @@ func (q *repeatQueue) dropFirst() (hasMore bool) {
 	q.repeats = q.repeats[1:]
 	if len(q.repeats) == 0 {
 		q.repeats = nil // releases the array
+		q.drained.Broadcast()
 	}
 	return q.repeats != nil
 }
