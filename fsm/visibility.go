@@ -12,15 +12,15 @@ type Visibility struct {
 	tables     *tables
 	changeLogs *ChangeLogs
 
-	watermark      watermark   // see HideUntilCaughtUp
-	belowWatermark bool        // the state is older than watermark
-	replaying      bool        // see HideDuringReplay
-	replayed       atomic.Bool // FinishReplay has revealed the entries
+	newestSeen newestSeen  // see HideUntilCaughtUp
+	isBehind   bool        // the state is older than newestSeen
+	replaying  bool        // see HideDuringReplay
+	replayed   atomic.Bool // FinishReplay has revealed the entries
 }
 
-// watermark identifies the newest state that readers on this node may have seen before a Reset: version is
+// newestSeen identifies the newest state that readers on this node may have seen before a Reset: version is
 // the state's version, and firstVersion, the version at which its cluster started, identifies that cluster.
-type watermark struct{ firstVersion, version uint64 }
+type newestSeen struct{ firstVersion, version uint64 }
 
 // HideUntilCaughtUp hides all entries from readers after the next [Machine.Reset], until the state has
 // again reached the version that it has now. Call it before a Reset after which the node may replay its
@@ -28,22 +28,22 @@ type watermark struct{ firstVersion, version uint64 }
 func (v *Visibility) HideUntilCaughtUp() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if !v.belowWatermark && v.state.version > 0 {
-		v.watermark = watermark{v.state.removals.firstVersion, v.state.version}
+	if !v.isBehind && v.state.version > 0 {
+		v.newestSeen = newestSeen{v.state.removals.firstVersion, v.state.version}
 	}
 }
 
-// update hides all entries while the state is older than the watermark, and reveals them once it has
+// update hides all entries while the state is older than newestSeen, and reveals them once it has
 // caught up. Versions of different clusters are not comparable. The caller holds mu.
 func (v *Visibility) update() {
-	sameCluster := v.state.version == 0 || v.state.removals.firstVersion == v.watermark.firstVersion
-	behind := sameCluster && v.state.version < v.watermark.version
-	if behind == v.belowWatermark {
+	sameCluster := v.state.version == 0 || v.state.removals.firstVersion == v.newestSeen.firstVersion
+	behind := sameCluster && v.state.version < v.newestSeen.version
+	if behind == v.isBehind {
 		return
 	}
-	v.belowWatermark = behind
+	v.isBehind = behind
 	if !behind {
-		v.watermark = watermark{}
+		v.newestSeen = newestSeen{}
 	}
 	v.publish()
 }
@@ -72,4 +72,4 @@ func (v *Visibility) setReplaying(replaying bool) {
 }
 
 // publish hides or reveals all tables. The caller holds mu.
-func (v *Visibility) publish() { v.tables.setHidden(v.belowWatermark || v.replaying) }
+func (v *Visibility) publish() { v.tables.setHidden(v.isBehind || v.replaying) }

@@ -85,7 +85,7 @@ func (b batcher) submit(ctx context.Context, op string, kind command.Kind,
 	operation func(*shardBatch) (size int, encode forward.Encode)) error {
 	batches := slices.DeleteFunc(b.batches, func(batch *shardBatch) bool { return batch == nil })
 	if len(batches) != 1 { // for a single batch, Shard.Do performs these checks
-		if err := b.m.Store.CheckUsable(ctx); err != nil {
+		if err := b.m.Engine.CheckUsable(ctx); err != nil {
 			return b.m.Wrap(op, err)
 		}
 	}

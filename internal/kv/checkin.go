@@ -21,7 +21,7 @@ const maxCheckInWait = time.Second
 
 var errNotCheckedIn = errors.New("node has not checked in with its cluster yet")
 
-func (s *Store) startCheckIns() {
+func (s *Engine) startCheckIns() {
 	s.checkIns = checkin.NewClient(s.closing, s.node, s.invalidations, s.Log)
 	s.reloads = checkin.Reporter{Node: s.node, Log: s.Log}
 	// The only voter has replayed its data directory by now, and its program need not call WaitReady.
@@ -32,7 +32,7 @@ func (s *Store) startCheckIns() {
 }
 
 // awaitReady waits until the node is ready, and has checked in.
-func (s *Store) awaitReady(ctx context.Context) error {
+func (s *Engine) awaitReady(ctx context.Context) error {
 	for {
 		if err := s.node.Readiness.WaitReady(ctx); err != nil || s.checkIns == nil {
 			return err
@@ -49,7 +49,7 @@ func (s *Store) awaitReady(ctx context.Context) error {
 }
 
 // CheckIn checks in without waiting for the next tick, if that is due and the node reaches a leader.
-func (s *Store) CheckIn(ctx context.Context) error {
+func (s *Engine) CheckIn(ctx context.Context) error {
 	if s.checkIns == nil || s.node.Outage() != 0 {
 		return nil
 	}
@@ -58,7 +58,7 @@ func (s *Store) CheckIn(ctx context.Context) error {
 
 // ensureServing follows a write, or a read that has waited for the leader, because Get must reflect what their caller
 // has seen. So a starting node checks in now. If that fails, it serves anyway, but is not readable.
-func (s *Store) ensureServing(ctx context.Context) {
+func (s *Engine) ensureServing(ctx context.Context) {
 	if s.node.IsServing() {
 		return
 	}
@@ -72,7 +72,7 @@ func (s *Store) ensureServing(ctx context.Context) {
 
 // awaitsCheckIn reports whether this node must check in before it is readable. One that has recovered its cluster, and
 // then reaches no leader, stays readable like any member that is cut off.
-func (s *Store) awaitsCheckIn() bool {
+func (s *Engine) awaitsCheckIn() bool {
 	if s.checkIns == nil || s.checkIns.HasCheckedIn() {
 		return false
 	}
@@ -81,7 +81,7 @@ func (s *Store) awaitsCheckIn() bool {
 }
 
 // checkServing returns nil if Get finds the cluster's entries.
-func (s *Store) checkServing() error {
+func (s *Engine) checkServing() error {
 	if err := s.node.Readiness.Readable(); err != nil {
 		return err
 	}
@@ -92,7 +92,7 @@ func (s *Store) checkServing() error {
 }
 
 // checkOut checks this process out. A failure loses nothing, so it is not an error of Close.
-func (s *Store) checkOut(ctx context.Context) {
+func (s *Engine) checkOut(ctx context.Context) {
 	if s.checkIns == nil {
 		return
 	}
@@ -104,7 +104,7 @@ func (s *Store) checkOut(ctx context.Context) {
 }
 
 // ApplyCheckIns waits until the check-ins that all nodes have made so far count on this one, if it reaches a leader.
-func (s *Store) ApplyCheckIns(ctx context.Context) error {
+func (s *Engine) ApplyCheckIns(ctx context.Context) error {
 	if s.node.Outage() != 0 {
 		return nil
 	}
@@ -116,7 +116,7 @@ func (s *Store) ApplyCheckIns(ctx context.Context) error {
 }
 
 // CheckInAge returns the age of the oldest check-in in the local replica, or 0 if there is none.
-func (s *Store) CheckInAge() time.Duration {
+func (s *Engine) CheckInAge() time.Duration {
 	c := s.node.Coverage()
 	if len(c.CheckIns) == 0 {
 		return 0
@@ -125,4 +125,4 @@ func (s *Store) CheckInAge() time.Duration {
 }
 
 // Gaps returns the number of periods in which, as this process has seen, invalidations may have been lost.
-func (s *Store) Gaps() uint64 { return s.reloads.Gaps() }
+func (s *Engine) Gaps() uint64 { return s.reloads.Gaps() }

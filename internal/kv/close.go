@@ -70,7 +70,7 @@ func (w *runningWrites) finish(ctx context.Context) error {
 }
 
 // DiscardInvalidations keeps Close from waiting for pending invalidations, and from checking out.
-func (s *Store) DiscardInvalidations() {
+func (s *Engine) DiscardInvalidations() {
 	if s.checkIns != nil {
 		s.checkIns.Stop()
 	}
@@ -78,9 +78,9 @@ func (s *Store) DiscardInvalidations() {
 	_ = s.writes.finish(noWait)
 }
 
-// beginClose waits for the running writes, then until the pending invalidations are applied, and marks the store as
+// beginClose waits for the running writes, then until the pending invalidations are applied, and marks the engine as
 // closed. If none is lost, it checks this process out. All but the first step share one timeout.
-func (s *Store) beginClose(ctx context.Context) (wasClosed bool, lost error) {
+func (s *Engine) beginClose(ctx context.Context) (wasClosed bool, lost error) {
 	running := s.writes.finish(ctx)
 	if running != nil {
 		s.node.StayMember()
@@ -102,13 +102,13 @@ func (s *Store) beginClose(ctx context.Context) (wasClosed bool, lost error) {
 }
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.
-func (s *Store) Close(stopObservers func()) error {
+func (s *Engine) Close(stopObservers func()) error {
 	_, lost := s.beginClose(context.Background())
 	return errs.Wrap("closing", "", errors.Join(lost, s.shutDown(stopObservers, s.node.Close)))
 }
 
 // Leave is like Close, but also removes the node from its cluster.
-func (s *Store) Leave(ctx context.Context, stopObservers func()) error {
+func (s *Engine) Leave(ctx context.Context, stopObservers func()) error {
 	if s.IsClient() {
 		return errs.Wrap("leaving", "", s.Err())
 	}
@@ -123,7 +123,7 @@ func (s *Store) Leave(ctx context.Context, stopObservers func()) error {
 	return errs.Wrap("leaving", "", errors.Join(lost, err))
 }
 
-func (s *Store) shutDown(stopObservers func(), stopNode func() error) error {
+func (s *Engine) shutDown(stopObservers func(), stopNode func() error) error {
 	defer s.Config.Close()
 	s.goroutines.Close()
 	s.cancel()

@@ -23,7 +23,7 @@ const cancelDelay = 5 * time.Second
 
 // AroundCommit calls write in a new scope, and sends the scope's invalidations however write ends. It takes the
 // application's context.
-func (s *Store) AroundCommit(ctx context.Context, write func(context.Context) error) (err error) {
+func (s *Engine) AroundCommit(ctx context.Context, write func(context.Context) error) (err error) {
 	s.writes.begin() // before the check: either Close sees this write, or the write sees Close
 	defer s.writes.end()
 	outer := scopeOf(ctx)
@@ -49,7 +49,7 @@ func (s *Store) AroundCommit(ctx context.Context, write func(context.Context) er
 }
 
 // checkCommit returns an error if write must not start.
-func (s *Store) checkCommit(request context.Context, outer *commitScope, write func(context.Context) error) error {
+func (s *Engine) checkCommit(request context.Context, outer *commitScope, write func(context.Context) error) error {
 	switch {
 	case write == nil:
 		return errs.Invalidf("function is nil")
@@ -64,7 +64,7 @@ func (s *Store) checkCommit(request context.Context, outer *commitScope, write f
 }
 
 // delayCancel returns a child of ctx that is done cancelDelay after request.
-func (s *Store) delayCancel(ctx, request context.Context) (context.Context, context.CancelFunc) {
+func (s *Engine) delayCancel(ctx, request context.Context) (context.Context, context.CancelFunc) {
 	deadline, hasDeadline := request.Deadline()
 	var cancel context.CancelFunc
 	if hasDeadline {
@@ -89,21 +89,21 @@ func sendCollected(removals []removal, hasSucceeded bool) error {
 	err := sendTogether(removals)
 	for _, r := range removals {
 		if r.mayRepeat() && !hasSucceeded {
-			r.store.queueRepeat(r)
+			r.engine.queueRepeat(r)
 		}
-		r.store.writes.end()
+		r.engine.writes.end()
 	}
 	return err
 }
 
 // jointWaits holds what the invalidations of a scope would each have waited for. It travels in their context; see
-// [Store.awaitInvalidation].
-type jointWaits map[*Store]*jointWait
+// [Engine.awaitInvalidation].
+type jointWaits map[*Engine]*jointWait
 
 type jointWaitsKey struct{}
 
 // add adds a ticket of s.
-func (j jointWaits) add(s *Store, t *invalidation.Ticket, everywhere bool) {
+func (j jointWaits) add(s *Engine, t *invalidation.Ticket, everywhere bool) {
 	if j[s] == nil {
 		j[s] = new(jointWait)
 	}
@@ -123,15 +123,15 @@ func sendTogether(removals []removal) (err error) {
 	ctx = context.WithValue(ctx, jointWaitsKey{}, waits)
 	// A client waits for each removal. After a timeout, it skips the others of that map, which could each take as long.
 	type target struct {
-		store *Store
-		m     *Shared
+		engine *Engine
+		m      *Shared
 	}
 	hasTimedOut := make(map[target]bool)
 	for _, r := range removals {
 		var sendErr error
-		t := target{r.store, r.m}
+		t := target{r.engine, r.m}
 		switch {
-		case !r.store.IsClient():
+		case !r.engine.IsClient():
 			sendErr = r.send(ctx)
 		case !hasTimedOut[t]:
 			sendErr = r.send(context.Background())
@@ -145,7 +145,7 @@ func sendTogether(removals []removal) (err error) {
 	return err
 }
 
-func (s *Store) awaitJointly(w jointWait) (err error) {
+func (s *Engine) awaitJointly(w jointWait) (err error) {
 	defer errs.Catch(s.Fail, &err)
 	_, err = s.awaitTickets(context.Background(), w)
 	return errs.Wrap("invalidating entries", "", err)

@@ -1,7 +1,7 @@
 // Package kv implements maps on top of a node: it routes keys to shards, and reads, writes, updates and
 // watches entries.
 //
-// A [Store] holds the state that all maps of a node share. A [Map] consists of shards, one per Raft group.
+// An [Engine] holds the state that all maps of a node share. A [Map] consists of shards, one per Raft group.
 // A [Replicated] map has a single [Shard] in the metadata group, which is the Raft group that spans all
 // members. A [Partitioned] map has one shard in each partition. A router finds the shard of a key, and each
 // shard's backend hides how its kind of group is read.

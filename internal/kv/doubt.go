@@ -19,7 +19,7 @@ import (
 const partitionGapMargin = int64(time.Second)
 
 // BirthTime returns the time at which an entry was stored.
-func (s *Store) BirthTime(b store.Birth) int64 { return b.PastTime(s.node.CoarseTime()) }
+func (s *Engine) BirthTime(b store.Birth) int64 { return b.PastTime(s.node.CoarseTime()) }
 
 // mayNeedReload is a cheap test for an entry of a replicated map. If it is false, so are [Map.InDoubt] and
 // [Shard.PrecedesGap], and this node has not loaded a newer value than the entry's. Every hit of GetOrLoad runs it, and
@@ -39,20 +39,20 @@ func (r *reader) mayNeedReload(e *store.Entry, v *store.Value) bool {
 
 // InDoubt reports whether GetOrLoad must reload a value of shard s that was stored at the given time.
 func (m *Map) InDoubt(s *Shard, key string, stored int64) bool {
-	return m.Store.node.Expired(m.doubtFrom(s, key, stored))
+	return m.Engine.node.Expired(m.doubtFrom(s, key, stored))
 }
 
 // TimeInDoubt returns for how long [Map.InDoubt] has been true. The result is negative if it is false.
 func (m *Map) TimeInDoubt(s *Shard, key string, stored int64) time.Duration {
-	return -m.Store.node.Remaining(m.doubtFrom(s, key, stored))
+	return -m.Engine.node.Remaining(m.doubtFrom(s, key, stored))
 }
 
 // doubtFrom returns the time from which [Map.InDoubt] is true unless further check-ins arrive, or 0 for never.
 func (m *Map) doubtFrom(s *Shard, key string, stored int64) int64 {
-	if m.Store.checkIns == nil {
+	if m.Engine.checkIns == nil {
 		return 0
 	}
-	covered := m.Store.node.Coverage().Covered(stored - s.gapMargin())
+	covered := m.Engine.node.Coverage().Covered(stored - s.gapMargin())
 	if b, ok := s.backend.(*partitionBackend); ok {
 		covered = min(covered, b.watermark.Through())
 	}
@@ -61,7 +61,7 @@ func (m *Map) doubtFrom(s *Shard, key string, stored int64) int64 {
 
 // PrecedesGap reports whether a value was stored by the end of a gap. It will then be in doubt, if it is not already.
 func (s *Shard) PrecedesGap(stored int64) bool {
-	return s.Store.node.Coverage().PrecedesGap(stored - s.gapMargin())
+	return s.Engine.node.Coverage().PrecedesGap(stored - s.gapMargin())
 }
 
 func (s *Shard) gapMargin() int64 {
@@ -75,12 +75,12 @@ func (s *Shard) gapMargin() int64 {
 // changes when the shard's group loses all its entries, and with them its record of invalidations. For a partition, it
 // also changes when a gap ends. It is 0 if it is unknown.
 func (s *Shard) DataID() uint64 {
-	if s.Store.checkIns == nil { // the entries last as long as this process, which is their only writer
+	if s.Engine.checkIns == nil { // the entries last as long as this process, which is their only writer
 		return 1
 	}
 	id := s.Group.DataID()
 	if id == 0 || s.at.IsMetadata() {
 		return id
 	}
-	return id + uint64(s.Store.node.Coverage().GapEnd)
+	return id + uint64(s.Engine.node.Coverage().GapEnd)
 }

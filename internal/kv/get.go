@@ -32,8 +32,8 @@ type reader struct {
 }
 
 func newReader(m *Map) reader {
-	r := reader{m: m, node: m.Store.node, hits: &m.Counters.Hits, pending: &m.Shared.pending,
-		pendingTags: m.Store.invalidations.Tags(), kind: m.Target.Type, format: m.Target.Format,
+	r := reader{m: m, node: m.Engine.node, hits: &m.Counters.Hits, pending: &m.Shared.pending,
+		pendingTags: m.Engine.invalidations.Tags(), kind: m.Target.Type, format: m.Target.Format,
 		renewThreshold: m.renewer.threshold, bounded: m.guarantee.Bounded,
 		sharesValues: !m.Schema.CopyOnRead && m.Schema.Plan.Encoding() != value.Raw,
 		mayBeBytes:   reflect.TypeFor[[]byte]().AssignableTo(m.Schema.ValueType)}
@@ -47,7 +47,7 @@ func newReader(m *Map) reader {
 // miss is counted, because a closer look may still find a value to return.
 func (r *reader) UseForLoads() {
 	r.callerCountsMisses = true
-	r.missesDoubtful = r.m.Store.checkIns != nil
+	r.missesDoubtful = r.m.Engine.checkIns != nil
 }
 
 // isRestricted reports whether [Map.mayReadLocally] can be false for any key.

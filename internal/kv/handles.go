@@ -85,11 +85,11 @@ func (m *Map) IsOutdated(f command.Format) bool {
 
 // registration returns the cluster's record of the processes that have the map open.
 func (m *Map) registration() fsm.Registration {
-	return m.Store.node.MetadataState().Registry.Registration(fsm.MapID{Name: m.Name, Type: m.identity().Type})
+	return m.Engine.node.MetadataState().Registry.Registration(fsm.MapID{Name: m.Name, Type: m.identity().Type})
 }
 
 // CreateIfRegistered creates a map without entries, if a running process has it open.
-func (s *Store) CreateIfRegistered(ctx context.Context, name string) error {
+func (s *Engine) CreateIfRegistered(ctx context.Context, name string) error {
 	for id, r := range s.node.MetadataState().Registry.Registrations() {
 		if id.Name != name || len(r.Registrants) == 0 {
 			continue

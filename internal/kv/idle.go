@@ -50,26 +50,26 @@ func renewThreshold(idle time.Duration) int64 {
 
 // A renewer implements MaxIdle for one handle: it renews the entries that the handle reads.
 type renewer struct {
-	store     *Store
+	engine    *Engine
 	idle      time.Duration // 0 if the map has no MaxIdle
 	threshold int64         // a read renews an entry whose TTL is below this many nanoseconds; 0 without MaxIdle
 }
 
 // needsRenewal reports whether a read must renew an entry with the given expiry.
 func (r *renewer) needsRenewal(expiry int64) bool {
-	return r.idle != 0 && expiry != 0 && r.store.node.Expired(expiry-r.threshold)
+	return r.idle != 0 && expiry != 0 && r.engine.node.Expired(expiry-r.threshold)
 }
 
 // renewedExpiry returns the new expiry for an entry that is being read now.
 func (r *renewer) renewedExpiry() int64 {
-	now, _ := r.store.node.Time()
+	now, _ := r.engine.node.Time()
 	return now + min(int64(IdleTTL(r.idle)), math.MaxInt64-now)
 }
 
 // renewLocal renews an entry of the local replica if necessary. It does not wait.
 func (r *renewer) renewLocal(s *Shard, e *store.Entry, v *store.Value) {
 	if r.needsRenewal(v.Expiry()) {
-		r.store.renewals.add(r, s, e.Key(), e)
+		r.engine.renewals.add(r, s, e.Key(), e)
 	}
 }
 
@@ -83,10 +83,10 @@ func (r *renewer) renew(ctx context.Context, h *Hit) error {
 	if !r.needsRenewal(h.Expiry) {
 		return nil
 	}
-	ctx, cancel := r.store.WithTimeout(ctx)
+	ctx, cancel := r.engine.WithTimeout(ctx)
 	defer cancel()
 	for {
-		drained, timeout := r.store.renewals.add(r, h.Shard, h.Key, nil)
+		drained, timeout := r.engine.renewals.add(r, h.Shard, h.Key, nil)
 		if drained == nil {
 			return nil
 		}
@@ -191,7 +191,7 @@ func (all *renewals) queue(r *renewer, s *Shard) *renewalQueue {
 		return q
 	}
 	q := &renewalQueue{renewer: r, shard: s, limit: maxRenewalBytes / max(s.at.Total, 1), lastProgress: time.Now()}
-	started := s.Store.Go(func() { all.run(id, q) })
+	started := s.Engine.Go(func() { all.run(id, q) })
 	if !started {
 		return nil
 	}
@@ -240,14 +240,14 @@ func (all *renewals) sendMarked(q *renewalQueue) {
 		// Skip expired entries. Otherwise, after an outage, this node would renew entries that it read long
 		// ago.
 		marked := e.TakeRenewalMark()
-		if !marked || !r.needsRenewal(v.Expiry()) || unexpired(r.store.node, e, v) == nil {
+		if !marked || !r.needsRenewal(v.Expiry()) || unexpired(r.engine.node, e, v) == nil {
 			return true
 		}
 		for !batch.add(e.Key(), r.renewedExpiry(), q.limit) {
 			all.send(q, batch)
 			batch = renewalBatch{}
 		}
-		return r.store.Err() == nil
+		return r.engine.Err() == nil
 	})
 	all.send(q, batch)
 }
@@ -256,7 +256,7 @@ func (all *renewals) sendMarked(q *renewalQueue) {
 // expiry has passed.
 func (all *renewals) send(q *renewalQueue, batch renewalBatch) {
 	s := q.shard
-	ctx := s.Store.closing
+	ctx := s.Engine.closing
 	keys := slices.Collect(maps.Keys(batch.keys))
 	for len(keys) > 0 && ctx.Err() == nil {
 		n, size := keysThatFit(keys, s.Group.MaxOperation())
@@ -269,7 +269,7 @@ func (all *renewals) send(q *renewalQueue, batch renewalBatch) {
 			keys = keys[n:]
 			all.noteProgress(q)
 		case errors.Is(err, errs.ErrMapMismatch), errors.Is(err, errs.ErrClosed),
-			s.Store.node.Remaining(batch.expiry) <= 0:
+			s.Engine.node.Remaining(batch.expiry) <= 0:
 			s.count(command.Renew, err)
 			return
 		default:

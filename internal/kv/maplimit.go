@@ -26,7 +26,7 @@ const (
 )
 
 // checkMapLimit returns ErrFull if the named map is new, and this process has no memory for it.
-func (s *Store) checkMapLimit(name string) error {
+func (s *Engine) checkMapLimit(name string) error {
 	if s.knowsMap(name) || !s.isAtMapLimit() {
 		return nil
 	}
@@ -39,22 +39,22 @@ func (s *Store) checkMapLimit(name string) error {
 }
 
 // knowsMap reports whether this node holds a map, or this process has it open.
-func (s *Store) knowsMap(name string) bool {
+func (s *Engine) knowsMap(name string) bool {
 	return s.Counters.records.isInUse(name) || s.node.Find(name) != nil
 }
 
-func (s *Store) isAtMapLimit() bool {
+func (s *Engine) isAtMapLimit() bool {
 	return s.Counters.records.numInUse() > minMaps && int64(s.numMaps()+1)*mapCost > s.node.MemoryBudget()
 }
 
 // numMaps returns an upper bound for the number of times that this process pays mapCost. It pays one part for each map
 // that it has open, and the other for each that exists.
-func (s *Store) numMaps() int {
+func (s *Engine) numMaps() int {
 	return max(s.Counters.records.numInUse(), s.node.MetadataState().NumMaps())
 }
 
 // catchUpOnMaps waits until this node holds all maps that exist, and reports whether it does.
-func (s *Store) catchUpOnMaps() bool {
+func (s *Engine) catchUpOnMaps() bool {
 	if s.IsClient() || s.checkServing() != nil || s.node.Outage() != 0 {
 		return false
 	}

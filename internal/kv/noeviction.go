@@ -5,7 +5,7 @@ import "github.com/inelpandzic/imdgo/internal/encoding/command"
 // This file tells whether there are entries that nothing can reload, such as sessions.
 
 // noteNoEvictionMap records that this process has opened a map with the policy NoEviction.
-func (s *Store) noteNoEvictionMap(name string, hasTags bool) {
+func (s *Engine) noteNoEvictionMap(name string, hasTags bool) {
 	s.hasNoEvictionMap.Store(true)
 	if hasTags {
 		s.hasTaggedSessions.Store(true)
@@ -15,11 +15,11 @@ func (s *Store) noteNoEvictionMap(name string, hasTags bool) {
 }
 
 // HasNoEvictionMap reports whether this process has opened a map with the policy NoEviction.
-func (s *Store) HasNoEvictionMap() bool { return s.hasNoEvictionMap.Load() }
+func (s *Engine) HasNoEvictionMap() bool { return s.hasNoEvictionMap.Load() }
 
 // mayHaveTaggedSessions reports whether a map without eviction may hold tagged entries. The registry does not record
 // tags, so a map counts unless this process has opened it without them.
-func (s *Store) mayHaveTaggedSessions() bool {
+func (s *Engine) mayHaveTaggedSessions() bool {
 	if s.hasTaggedSessions.Load() {
 		return true
 	}

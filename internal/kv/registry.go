@@ -15,11 +15,11 @@ import (
 // This file connects package registry to the node.
 
 // MismatchedMaps implements [registry.Client.Mismatched].
-func (s *Store) MismatchedMaps() []string { return s.registry.Mismatched() }
+func (s *Engine) MismatchedMaps() []string { return s.registry.Mismatched() }
 
 // freeName tries to drop a map that exists with another type than want. It returns ErrMapMismatch only if the map is
 // used locally. Its registrants may have exited, and a program that fails to start would never retire them.
-func (s *Store) freeName(table *fsm.Table, want command.MapType) (err error) {
+func (s *Engine) freeName(table *fsm.Table, want command.MapType) (err error) {
 	defer errs.Catch(s.Fail, &err)
 	known, exists := table.Kind()
 	if !exists || known == want {

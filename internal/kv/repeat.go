@@ -50,7 +50,7 @@ type repeatQueue struct {
 }
 
 // queueRepeat has r sent again after repeatDelay, or when Close starts.
-func (s *Store) queueRepeat(r removal) {
+func (s *Engine) queueRepeat(r removal) {
 	if s.IsClient() || s.IsClosed() { // neither works in the background
 		return
 	}
@@ -73,7 +73,7 @@ func (s *Store) queueRepeat(r removal) {
 }
 
 // sendRepeats serves the queue until it is empty.
-func (s *Store) sendRepeats() {
+func (s *Engine) sendRepeats() {
 	for hasMore := true; hasMore; {
 		r := s.repeats.first()
 		wait.Sleep(s.writes.closing, time.Until(r.due))
@@ -84,7 +84,7 @@ func (s *Store) sendRepeats() {
 	}
 }
 
-func (s *Store) warnNotRepeated(err error) {
+func (s *Engine) warnNotRepeated(err error) {
 	if s.LogLimiter.Allow("repeat") {
 		s.Log.Warn("did not repeat the invalidations of a failed database write, so a late commit can stay stale",
 			"event", "invalidations_not_repeated", "error", err)

@@ -52,7 +52,7 @@ type partitionRouter struct {
 	unroutable bool
 }
 
-func newPartitionRouter(s *Store, target command.Target, keyed bool, declare []command.Option) *partitionRouter {
+func newPartitionRouter(s *Engine, target command.Target, keyed bool, declare []command.Option) *partitionRouter {
 	reserved := command.Target{Type: target.Type | command.PartitionedFlag, Name: target.Name, Format: target.Format}
 	if keyed {
 		reserved.Type |= command.KeyedFlag
@@ -66,7 +66,7 @@ func newPartitionRouter(s *Store, target command.Target, keyed bool, declare []c
 
 // open waits, on the first call, until the partitions exist and the name is reserved.
 func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error) {
-	s := r.metadata.Store
+	s := r.metadata.Engine
 	defer errs.Catch(s.Fail, &err)
 	if err := s.Err(); err != nil {
 		return nil, err
@@ -103,14 +103,14 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 
 // newShard returns the map's shard in a partition.
 func (r *partitionRouter) newShard(part *partition.Partition, at invalidation.Group) *Shard {
-	store := r.metadata.Store
+	engine := r.metadata.Engine
 	name := r.target.Name
-	s := newShard(store, part.Table(name), r.target, r.opened)
+	s := newShard(engine, part.Table(name), r.target, r.opened)
 	s.Group = part
 	s.at = at
-	s.Leases = store.node.Leases.Client(part.Group, name, part.CallLeader)
-	s.backend = &partitionBackend{part, s.Table, r.target, s.Leases, store.watermarks.Of(part)}
-	s.preparer = store.registry.NewPartitionPreparer(r.opened, r.target.Declared, part, registry.PartitionCopy{
+	s.Leases = engine.node.Leases.Client(part.Group, name, part.CallLeader)
+	s.backend = &partitionBackend{part, s.Table, r.target, s.Leases, engine.watermarks.Of(part)}
+	s.preparer = engine.registry.NewPartitionPreparer(r.opened, r.target.Declared, part, registry.PartitionCopy{
 		ID:          fsm.MapID{Name: name, Type: r.metadata.Target.Type},
 		Reservation: r.metadata.Table,
 		Partition:   registryPartition{part},
@@ -128,7 +128,7 @@ func (r *partitionRouter) current() []*Shard {
 }
 
 // count returns the number of partitions, or 0 if it is not known yet.
-func (r *partitionRouter) count() int            { return len(r.metadata.Store.node.Partitions().All()) }
+func (r *partitionRouter) count() int            { return len(r.metadata.Engine.node.Partitions().All()) }
 func (r *partitionRouter) metadataShard() *Shard { return r.metadata }
 
 // isNameReserved reports whether the name is reserved for this map. Dropping the map releases it.
@@ -164,7 +164,7 @@ func (r *partitionRouter) locate(ctx context.Context, key Key, parts int) (int, 
 		reads[i] = partition.KeyRead{Partition: i, Key: key.Encoded}
 	}
 	l := lookupOptions(r.target, node.Guarantee{Linearizable: true})
-	entries, err := r.metadata.Store.node.Partitions().Read(ctx, l, parts, reads)
+	entries, err := r.metadata.Engine.node.Partitions().Read(ctx, l, parts, reads)
 	if err != nil {
 		return 0, err
 	}

@@ -31,9 +31,9 @@ type commitScope struct {
 	removals []removal  // in the order of their calls, including those of inner scopes
 }
 
-// A removal is an invalidation that waits for the end of a scope. It counts as a running write of its store.
+// A removal is an invalidation that waits for the end of a scope. It counts as a running write of its engine.
 type removal struct {
-	store    *Store
+	engine   *Engine
 	m        *Shared // identifies the map; nil for tags
 	send     func(context.Context) error
 	keyBytes int // the memory of the keys that send retains
@@ -75,7 +75,7 @@ func (c *commitScope) collect(r removal) bool {
 	if c.hasEnded.Load() {
 		return false
 	}
-	r.store.writes.begin()
+	r.engine.writes.begin()
 	c.removals = append(c.removals, r)
 	return true
 }
@@ -95,7 +95,7 @@ func (c *commitScope) end() []removal {
 // now. It also does so after Close, so that the error can still cause a rollback.
 func (r removal) collectOrSend(ctx context.Context) error {
 	isCollected := false
-	if !r.store.IsClosed() {
+	if !r.engine.IsClosed() {
 		for c := scopeOf(ctx); c != nil; c = c.outer {
 			isAdded := c.collect(r)
 			isCollected = isCollected || isAdded
@@ -116,7 +116,7 @@ func (m *Map) AfterCommit(ctx context.Context, keyBytes int, send func(context.C
 	if m.Authoritative {
 		return send(guard.Context(ctx))
 	}
-	return removal{store: m.Store, m: m.Shared, send: send, keyBytes: keyBytes}.collectOrSend(ctx)
+	return removal{engine: m.Engine, m: m.Shared, send: send, keyBytes: keyBytes}.collectOrSend(ctx)
 }
 
 // InvalidateAfterCommit is [Map.Invalidate] at the end of the scope of ctx. It may modify and retain the slice.
@@ -139,8 +139,8 @@ func (m *Map) InvalidateAllAfterCommit(ctx context.Context) error {
 	return m.AfterCommit(ctx, 0, m.InvalidateAll)
 }
 
-// InvalidateTagsAfterCommit is [Store.InvalidateTags] at the end of the scope of ctx. It rejects invalid tags at once.
-func (s *Store) InvalidateTagsAfterCommit(ctx context.Context, names []string) error {
+// InvalidateTagsAfterCommit is [Engine.InvalidateTags] at the end of the scope of ctx. It rejects invalid tags at once.
+func (s *Engine) InvalidateTagsAfterCommit(ctx context.Context, names []string) error {
 	if err := checkTagNames(names); err != nil {
 		return errs.Wrap("invalidating tags", "", err)
 	}
@@ -152,5 +152,5 @@ func (s *Store) InvalidateTagsAfterCommit(ctx context.Context, names []string) e
 		_, err := s.InvalidateTags(ctx, own)
 		return err
 	}
-	return removal{store: s, send: send}.collectOrSend(ctx)
+	return removal{engine: s, send: send}.collectOrSend(ctx)
 }

@@ -82,10 +82,10 @@ type updateQueue struct {
 // do queues an update and waits until it is finished. It returns an error if the update did not take
 // effect, or its outcome is unknown.
 func (all *updates) do(ctx context.Context, key updateKey, u *update) (err error) {
-	defer errs.Catch(key.shard.Store.Fail, &err)
+	defer errs.Catch(key.shard.Engine.Fail, &err)
 	deadline, ok := ctx.Deadline()
 	if !ok { // avoid context.WithTimeout, whose timer would make an uncontended Update slower than a Set
-		deadline = time.Now().Add(key.shard.Store.Config.Timeout)
+		deadline = time.Now().Add(key.shard.Engine.Config.Timeout)
 	}
 	u.deadline = deadline
 	u.done = make(chan struct{})
@@ -162,7 +162,7 @@ func (q *updateQueue) tryDirectly(ctx context.Context, u *update) bool {
 // handOff starts a goroutine for the updates that are still waiting, or removes the queue. It must be
 // deferred, because it recovers from panics.
 func (q *updateQueue) handOff() {
-	s := q.shard.Store
+	s := q.shard.Engine
 	s.failOnPanic(recover())
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -200,7 +200,7 @@ func (q *updateQueue) unfinished() []*update {
 // other nodes.
 func (q *updateQueue) serve() {
 	defer q.handOff()
-	closing := q.shard.Store.closing
+	closing := q.shard.Engine.closing
 	lease := q.shard.Leases.Update(q.key)
 	defer lease.Release(closing)
 	failed := false

@@ -12,7 +12,7 @@ import (
 
 // A changeFeed delivers the changes of a replicated map to the iterators of [Watch].
 type changeFeed struct {
-	store  *Store
+	engine *Engine
 	table  *fsm.Table
 	target *command.Target
 }
@@ -26,9 +26,9 @@ type changeFeed struct {
 func (f changeFeed) watch(ctx context.Context, keys []Key, decode func([]fsm.Change) int, body func() bool) error {
 	const op = "watching"
 	// running is not derived from ctx, because a child of a guarded context needs a goroutine, and is canceled late.
-	running, stop := context.WithCancel(f.store.closing)
+	running, stop := context.WithCancel(f.engine.closing)
 	defer stop()
-	defer context.AfterFunc(f.store.node.Context(), stop)()
+	defer context.AfterFunc(f.engine.node.Context(), stop)()
 	sizes := make(chan int, 1)
 	w, err := f.newWatcher(keys, func(changes []fsm.Change) bool {
 		n := decode(changes)
@@ -55,7 +55,7 @@ func (f changeFeed) watch(ctx context.Context, keys []Key, decode func([]fsm.Cha
 // newWatcher starts a watcher. After each call of Next, the dispatcher calls deliver until that returns
 // true.
 func (f changeFeed) newWatcher(keys []Key, deliver func([]fsm.Change) bool) (w *watch.Watcher, err error) {
-	defer errs.Catch(f.store.Fail, &err)
+	defer errs.Catch(f.engine.Fail, &err)
 	if err := CheckCount(len(keys)); err != nil {
 		return nil, err
 	}
@@ -66,12 +66,12 @@ func (f changeFeed) newWatcher(keys []Key, deliver func([]fsm.Change) bool) (w *
 		}
 		encoded[i] = key.Encoded
 	}
-	return f.store.watchers.Watch(f.table, f.target.Type, encoded, deliver), nil
+	return f.engine.watchers.Watch(f.table, f.target.Type, encoded, deliver), nil
 }
 
 // nextBatch waits until the dispatcher delivers a batch, or either context is done.
 func (f changeFeed) nextBatch(ctx, running context.Context, w *watch.Watcher, sizes <-chan int) (err error) {
-	defer errs.Catch(f.store.Fail, &err)
+	defer errs.Catch(f.engine.Fail, &err)
 	n := 0
 	if ctx.Err() == nil && running.Err() == nil {
 		w.Next()
@@ -81,7 +81,7 @@ func (f changeFeed) nextBatch(ctx, running context.Context, w *watch.Watcher, si
 		case <-running.Done():
 		}
 	}
-	if err := cmp.Or(f.store.Err(), ctx.Err(), running.Err()); err != nil || n > 0 {
+	if err := cmp.Or(f.engine.Err(), ctx.Err(), running.Err()); err != nil || n > 0 {
 		return err
 	}
 	return checkType(f.table, f.target.Type)

@@ -130,7 +130,7 @@ func (j *job) loadUncached(ctx context.Context, s *scope, keys []kv.Key, values 
 func (l *loader) warnUncached(outer *scope) {
 	_, hasWarned := l.group.uncachedPairs.LoadOrStore([2]string{outer.mapName, l.Name}, nil)
 	if !hasWarned {
-		l.Store.Log.Warn("GetOrLoad within a load function skips the cache if its own map or an outer one is "+
+		l.Engine.Log.Warn("GetOrLoad within a load function skips the cache if its own map or an outer one is "+
 			"partitioned; open both with OpenMap to cache the inner values", "event", "nested_load_uncached",
 			"map", l.Name, "outer_map", outer.mapName)
 	}

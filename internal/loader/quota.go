@@ -41,7 +41,7 @@ type quota struct {
 func newQuota(m *kv.Map, n int) quota {
 	q := quota{isRaw: m.Schema.Plan.Encoding() == value.Raw, perValue: value.MaxBytes, room: value.MaxBytes}
 	if n > 1 {
-		q.perValue = m.Store.Config.MaxValue
+		q.perValue = m.Engine.Config.MaxValue
 		q.room = max(q.room, m.Capacity())
 		q.share = min(q.perValue, maxWastedBytes/n)
 	}

@@ -96,8 +96,8 @@ func (f *fetch) hasLostValues() bool {
 // has its context from another load, and fails, because its next load would lack the values too.
 func (f *fetch) interrupt() {
 	wasRunning := f.failOwner()
-	if wasRunning && f.Store.LogLimiter.Allow("reused\n"+f.Name) {
-		f.Store.Log.Warn("canceled a load that outlived its caller, because the server may have reused the caller's "+
+	if wasRunning && f.Engine.LogLimiter.Allow("reused\n"+f.Name) {
+		f.Engine.Log.Warn("canceled a load that outlived its caller, because the server may have reused the caller's "+
 			"context; to cache slow loads, pass c.Request.Context() with Gin, c.Context() with Fiber v3, or "+
 			"c.UserContext() with Fiber v2", "event", "load_context_reused", "map", f.Name)
 	}

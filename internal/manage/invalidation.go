@@ -34,7 +34,7 @@ func (m *Map) invalidate(ctx context.Context, keys []string) error {
 		}
 		tags[i] = m.kv.KeyTag(value.KeyText(kind, encoded))
 	}
-	return m.kv.Store.DeleteTags(forward.WaitForLeader(ctx), tags)
+	return m.kv.Engine.DeleteTags(forward.WaitForLeader(ctx), tags)
 }
 
 // isTrackingKey reports whether key has the form that a listing shows: the start of the application's key, "#" and 16

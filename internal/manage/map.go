@@ -53,8 +53,8 @@ type bytesMap interface {
 
 // Map opens an existing map, or returns ErrNotFound. The name of the default map is "".
 func (m *Manager) Map(name string) (opened *Map, err error) {
-	defer errs.Catch(m.store.Fail, &err)
-	existing, err := kv.OpenExisting(m.store, name)
+	defer errs.Catch(m.engine.Fail, &err)
+	existing, err := kv.OpenExisting(m.engine, name)
 	if err != nil {
 		return nil, errs.Wrap("opening", name, err)
 	}
@@ -66,8 +66,8 @@ func (m *Manager) Map(name string) (opened *Map, err error) {
 
 // AwaitMap is like [Manager.Map], but first waits until this node knows whether the map exists, and holds its entries.
 func (m *Manager) AwaitMap(ctx context.Context, name string) (opened *Map, err error) {
-	defer errs.Catch(m.store.Fail, &err)
-	if err := m.store.AwaitMap(forward.WaitForLeader(ctx), name); err != nil {
+	defer errs.Catch(m.engine.Fail, &err)
+	if err := m.engine.AwaitMap(forward.WaitForLeader(ctx), name); err != nil {
 		return nil, errs.Wrap("opening", name, err)
 	}
 	return m.Map(name)
@@ -76,12 +76,12 @@ func (m *Manager) AwaitMap(ctx context.Context, name string) (opened *Map, err e
 // AwaitMapForRemoval is like [Manager.AwaitMap], but first creates a map that a process has opened and never written.
 // That process may be running its first load, which only a removal from the map can discard.
 func (m *Manager) AwaitMapForRemoval(ctx context.Context, name string) (opened *Map, err error) {
-	defer errs.Catch(m.store.Fail, &err)
+	defer errs.Catch(m.engine.Fail, &err)
 	opened, err = m.AwaitMap(ctx, name)
 	if !errors.Is(err, errs.ErrNotFound) {
 		return opened, err
 	}
-	if err := m.store.CreateIfRegistered(forward.WaitForLeader(ctx), name); err != nil {
+	if err := m.engine.CreateIfRegistered(forward.WaitForLeader(ctx), name); err != nil {
 		return nil, errs.Wrap("opening", name, err)
 	}
 	return m.Map(name)

@@ -29,7 +29,7 @@ const (
 // map with NoEviction: a rollout of instances without a cluster would replace all those that hold its entries. See
 // "Health probes" in docs/operating.md.
 type Probes struct {
-	store     *kv.Store
+	engine    *kv.Engine
 	readiness *node.Readiness
 
 	wasReady    atomic.Bool
@@ -46,7 +46,7 @@ func (p *Probes) CheckStarted(ctx context.Context) error {
 	if p.hasStarted() {
 		return nil
 	}
-	err := p.store.WaitReady(ctx)
+	err := p.engine.WaitReady(ctx)
 	p.record(err)
 	if p.hasStarted() {
 		return nil
@@ -57,15 +57,15 @@ func (p *Probes) CheckStarted(ctx context.Context) error {
 // AwaitStarted repeats [Probes.CheckStarted] until it succeeds. Its error never matches ErrNoLeader, after which
 // programs serve.
 func (p *Probes) AwaitStarted(ctx context.Context) error {
-	if p.store.IsClient() { // it has no local cache to serve from
-		return p.store.WaitReady(ctx)
+	if p.engine.IsClient() { // it has no local cache to serve from
+		return p.engine.WaitReady(ctx)
 	}
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, startTimeout)
 		defer cancel()
 	}
-	if err := p.store.CheckUsable(ctx); err != nil {
+	if err := p.engine.CheckUsable(ctx); err != nil {
 		return errs.Wrap("waiting to serve", "", err)
 	}
 	for {
@@ -95,7 +95,7 @@ func (p *Probes) probeStarted(ctx context.Context) (isFinal bool, err error) {
 // CheckReady is Readable if the probes are strict. Otherwise it also succeeds if [Probes.CheckStarted] does, and after
 // its first success, fails only if the cache is closed, because all instances may have to catch up at once.
 func (p *Probes) CheckReady(ctx context.Context) error {
-	err := p.store.Readable()
+	err := p.engine.Readable()
 	switch {
 	case err == nil:
 		p.wasReadable.Store(true)
@@ -113,7 +113,7 @@ func (p *Probes) CheckReady(ctx context.Context) error {
 // Suppose that all pods of a release crash at startup. Kubernetes starts one pod of the fix, and the second only once
 // the first is ready. Alone, the first finds no leader, so strict probes would block the rollout that ends the outage.
 func (p *Probes) isStrict() bool {
-	return p.store.HasNoEvictionMap() && p.readiness.Downtime() < leaderTimeout
+	return p.engine.HasNoEvictionMap() && p.readiness.Downtime() < leaderTimeout
 }
 
 func (p *Probes) hasStarted() bool {
@@ -133,7 +133,7 @@ func (p *Probes) record(err error) {
 	case p.isStrict() || p.servesAlone.Load():
 	case time.Since(p.leaderlessSince) >= leaderTimeout:
 		p.servesAlone.Store(true)
-		p.store.Log.Warn("found no leader; passing the probes, and serving as a local cache", "event", "serving_alone",
+		p.engine.Log.Warn("found no leader; passing the probes, and serving as a local cache", "event", "serving_alone",
 			"error", err)
 	}
 }

@@ -37,12 +37,12 @@ func (m *Map) Scan(ctx context.Context, prefix, cursor string, limit int) ([]Ent
 
 func (m *Map) scan(ctx context.Context, prefix, cursor string,
 	limit int) (found []Entry, next string, err error) {
-	defer errs.Catch(m.kv.Store.Fail, &err)
+	defer errs.Catch(m.kv.Engine.Fail, &err)
 	if limit < 1 || limit > MaxScan {
 		return nil, "", errs.Invalidf("limit %d is not between 1 and %d", limit, MaxScan)
 	}
 	at, err := parseCursor(cursor)
-	if err := cmp.Or(err, m.kv.Store.CheckUsable(ctx)); err != nil {
+	if err := cmp.Or(err, m.kv.Engine.CheckUsable(ctx)); err != nil {
 		return nil, "", err
 	}
 	if err := m.kv.AwaitListing(ctx); err != nil {

@@ -35,7 +35,7 @@ func (s *Status) Events(ctx context.Context, after uint64) iter.Seq[monitor.Even
 			case <-changed:
 			case <-ctx.Done():
 				return
-			case <-s.store.Closing().Done():
+			case <-s.engine.Closing().Done():
 				return
 			}
 		}
@@ -45,7 +45,7 @@ func (s *Status) Events(ctx context.Context, after uint64) iter.Seq[monitor.Even
 // EventsAfter returns the events whose Seq is greater than after, and the newest Seq. changed is closed
 // when the next event arrives.
 func (s *Status) EventsAfter(after uint64) (events []monitor.Event, newest uint64, changed <-chan struct{}) {
-	defer panics.Catch(s.store.Fail)
+	defer panics.Catch(s.engine.Fail)
 	found, newest, changed := s.eventLog.Since(after)
 	for i, e := range found {
 		details := make(map[string]string, len(e.Details)/2)

@@ -19,7 +19,7 @@ import (
 
 // Metrics returns all metrics of this node.
 func (s *Status) Metrics() []monitor.Metric {
-	defer panics.Catch(s.store.Fail)
+	defer panics.Catch(s.engine.Fail)
 	g := &gatherer{Status: s, stats: s.Stats(), gauges: s.node.Monitor.Gauges()}
 	g.nodeMetrics()
 	g.cluster()
@@ -89,7 +89,7 @@ func boolValue(b bool) float64 {
 func (g *gatherer) nodeMetrics() {
 	g.add(monitor.Gauge, "build_info", "imdgo and Go versions. The value is always 1.",
 		sample(1, "go_version", runtime.Version(), "version", config.Release()))
-	g.gauge("readable", "1 if this node can serve local reads, otherwise 0.", boolValue(g.store.Readable() == nil))
+	g.gauge("readable", "1 if this node can serve local reads, otherwise 0.", boolValue(g.engine.Readable() == nil))
 	var roles []monitor.Sample
 	for r := monitor.RoleJoining; r <= monitor.RoleClosed; r++ {
 		roles = append(roles, sample(boolValue(g.stats.Role == r), "role", r.String()))
@@ -223,9 +223,9 @@ func (g *gatherer) writes() {
 	g.gauge("pending_invalidations", "Number of invalidations on this node that have yet to be applied.",
 		float64(g.stats.PendingInvalidations))
 	g.gauge("check_in_age_seconds", "Time since every member was last known to have no lost invalidation.",
-		g.store.CheckInAge().Seconds())
+		g.engine.CheckInAge().Seconds())
 	g.counter("invalidation_gaps_total", "Total number of periods in which invalidations may have been lost.",
-		g.store.Gaps())
+		g.engine.Gaps())
 	barriers := m.ReadBarriers.Read()
 	g.add(monitor.Counter, "read_barriers_total", "Total number of read barriers for linearizable reads.",
 		sample(float64(barriers.Count()), "result", "ok"), sample(float64(m.FailedReadBarriers.Load()), "result",

@@ -27,8 +27,8 @@ import (
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
-// Store is the part of a [kv.Store] that a Status reports on.
-type Store interface {
+// Engine is the part of a [kv.Engine] that a Status reports on.
+type Engine interface {
 	// PendingInvalidations returns the number of invalidations that are not yet applied, and the age of the oldest.
 	PendingInvalidations() (n int, age time.Duration)
 	// CheckInAge returns the age of the oldest check-in, and Gaps the number of gaps that this process has seen.
@@ -54,7 +54,7 @@ type Store interface {
 type Status struct {
 	Sampler     *sampler.Sampler // samples this node's statistics, and keeps the history
 	config      *config.Config
-	store       Store
+	engine      Engine
 	counters    *kv.CounterSet
 	node        *node.Node // set by Run
 	eventLog    *eventlog.Log
@@ -65,10 +65,10 @@ type Status struct {
 }
 
 // New returns the Status of a store with the given counters. It wraps cfg.Logger to record events.
-func New(cfg *config.Config, store Store, counters *kv.CounterSet) *Status {
+func New(cfg *config.Config, engine Engine, counters *kv.CounterSet) *Status {
 	st := &Status{
 		config:   cfg,
-		store:    store,
+		engine:   engine,
 		counters: counters,
 		eventLog: eventlog.New(rand.Uint64()),
 		metrics:  new(metrics.Node),
@@ -85,7 +85,7 @@ func New(cfg *config.Config, store Store, counters *kv.CounterSet) *Status {
 		Usage:         st.mapUsage,
 		Problems:      st.localProblems,
 		Clock:         cfg.Clock,
-		Fail:          store.Fail,
+		Fail:          engine.Fail,
 	})
 	return st
 }
@@ -133,7 +133,7 @@ func (s *Status) Stop() {
 
 // Stats returns the current statistics.
 func (s *Status) Stats() Stats {
-	defer panics.Catch(s.store.Fail)
+	defer panics.Catch(s.engine.Fail)
 	n := s.node.Monitor.Stats()
 	totals := s.counters.Totals()
 	stats := Stats{
@@ -158,12 +158,12 @@ func (s *Status) Stats() Stats {
 		DiscardedLoads:     totals.Discarded,
 		RefusedConnections: n.TLSRejections,
 	}
-	stats.PendingInvalidations, _ = s.store.PendingInvalidations()
+	stats.PendingInvalidations, _ = s.engine.PendingInvalidations()
 	if lost := n.LostQuorum; lost != nil {
 		stats.QuorumLost = lost.Since
 	}
 	switch {
-	case n.ID == "" && s.store.Err() != nil: // a running node has no ID between two incarnations either
+	case n.ID == "" && s.engine.Err() != nil: // a running node has no ID between two incarnations either
 		stats.Role = monitor.RoleClosed
 	case n.IsLeader():
 		stats.Role = monitor.RoleLeader
@@ -205,7 +205,7 @@ type Stats struct {
 
 // Members returns all members of the cluster, including unreachable ones.
 func (s *Status) Members() []monitor.Member {
-	defer panics.Catch(s.store.Fail)
+	defer panics.Catch(s.engine.Fail)
 	rows := s.node.Monitor.Members().Rows
 	partitions := s.Partitions()
 	members := make([]monitor.Member, len(rows))
@@ -250,7 +250,7 @@ func stopBlocker(row health.Row, rows []health.Row, partitions []monitor.Partiti
 
 // Partitions returns the partitions of the partitioned maps.
 func (s *Status) Partitions() []monitor.Partition {
-	defer panics.Catch(s.store.Fail)
+	defer panics.Catch(s.engine.Fail)
 	partitions := slices.Clone(s.node.Partitions().View())
 	for i := range partitions {
 		partitions[i].Replicas = slices.Clone(partitions[i].Replicas) // the view is shared with other callers
@@ -260,7 +260,7 @@ func (s *Status) Partitions() []monitor.Partition {
 
 // Maps returns all maps, sorted by name.
 func (s *Status) Maps() []monitor.Map {
-	defer panics.Catch(s.store.Fail)
+	defer panics.Catch(s.engine.Fail)
 	view := s.node.Monitor.Members()
 	var all []monitor.Map
 	for _, m := range s.node.Maps() {
@@ -271,7 +271,7 @@ func (s *Status) Maps() []monitor.Map {
 		info := monitor.Map{
 			Name:         m.Name,
 			Keys:         value.KeyKind(m.Type.EntryType().KeyKind()).String(),
-			Values:       s.store.EncodingOf(m.Name, m.Encoding).String(),
+			Values:       s.engine.EncodingOf(m.Name, m.Encoding).String(),
 			Partitioned:  m.Type.IsPartitioned(),
 			Invalidation: m.Type.IsInvalidation(),
 			Entries:      m.Entries,

@@ -24,8 +24,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
 )
 
-// Store holds the state that all maps of a node share.
-type Store struct {
+// Engine holds the state that all maps of a node share.
+type Engine struct {
 	Config     *config.Config
 	Log        hclog.Logger
 	LogLimiter loglimit.Limiter
@@ -62,17 +62,17 @@ type Store struct {
 	cancel     context.CancelFunc
 }
 
-// NewStore returns a store without a node. The caller must call Start.
-func NewStore(cfg *config.Config) *Store {
-	s := &Store{Config: cfg}
+// NewEngine returns an engine without a node. The caller must call Start.
+func NewEngine(cfg *config.Config) *Engine {
+	s := &Engine{Config: cfg}
 	s.goroutines.Fail = s.Fail
 	s.closing, s.cancel = context.WithCancel(context.Background())
 	s.writes.closing, s.writes.startClose = context.WithCancel(context.Background())
 	return s
 }
 
-// Start starts the node, which the store stops when it is closed. After an error, the listener is closed.
-func (s *Store) Start(cfg node.Config) (*node.Node, error) {
+// Start starts the node, which the engine stops when it is closed. After an error, the listener is closed.
+func (s *Engine) Start(cfg node.Config) (*node.Node, error) {
 	n, err := node.New(cfg)
 	if err != nil {
 		if cfg.Listener != nil {
@@ -92,8 +92,8 @@ func (s *Store) Start(cfg node.Config) (*node.Node, error) {
 	return n, nil
 }
 
-// attach creates the parts of the store that depend on its node.
-func (s *Store) attach(n *node.Node, log hclog.Logger) {
+// attach creates the parts of the engine that depend on its node.
+func (s *Engine) attach(n *node.Node, log hclog.Logger) {
 	s.Log = log
 	s.node = n
 	s.invalidations = invalidation.NewQueue(invalidation.Config{
@@ -116,13 +116,13 @@ func (s *Store) attach(n *node.Node, log hclog.Logger) {
 
 // MaxLocalBytes returns the current memory limit of this node's unreplicated cache of loaded values. That
 // cache, the pending invalidations and the read tables share one budget; the tables get what the other two leave.
-func (s *Store) MaxLocalBytes() int64 {
+func (s *Engine) MaxLocalBytes() int64 {
 	limit := s.node.MetadataState().Local.Limit()
 	return max(limit-pendingMemory{s.node}.Limit(), limit/2)
 }
 
 // WaitReady waits until this node can serve reads and writes, or until a member accepts this client.
-func (s *Store) WaitReady(ctx context.Context) (err error) {
+func (s *Engine) WaitReady(ctx context.Context) (err error) {
 	defer errs.Catch(s.Fail, &err)
 	err = s.waitReady(ctx)
 	if errors.Is(err, context.Canceled) && errors.Is(err, errs.ErrNoLeader) { // after ErrNoLeader, a program may serve
@@ -131,7 +131,7 @@ func (s *Store) WaitReady(ctx context.Context) (err error) {
 	return err
 }
 
-func (s *Store) waitReady(ctx context.Context) error {
+func (s *Engine) waitReady(ctx context.Context) error {
 	if s.IsClient() {
 		return errs.Wrap("waiting for a member", "", s.callMembers(ctx, s.client.Ping))
 	}
@@ -142,7 +142,7 @@ func (s *Store) waitReady(ctx context.Context) error {
 
 // orClosed replaces the error of a read with ErrClosed if the cache has closed meanwhile. Close ends such a read only
 // after the check-out, so it may fail for another reason first.
-func (s *Store) orClosed(err error) error {
+func (s *Engine) orClosed(err error) error {
 	if err != nil && s.closed.Load() && !errors.Is(err, errs.ErrClosed) {
 		return errs.ErrClosed
 	}
@@ -150,7 +150,7 @@ func (s *Store) orClosed(err error) error {
 }
 
 // Readable returns nil if this node can serve local reads; see [node.Readiness.Serviceable].
-func (s *Store) Readable() (err error) {
+func (s *Engine) Readable() (err error) {
 	defer errs.Catch(s.Fail, &err)
 	if err := s.Err(); err != nil {
 		return errs.Wrap("checking local reads", "", err)
@@ -166,22 +166,22 @@ func (s *Store) Readable() (err error) {
 
 // PendingInvalidations returns the number of this node's invalidations that it has not yet seen applied,
 // and the age of the oldest.
-func (s *Store) PendingInvalidations() (n int, age time.Duration) { return s.invalidations.Pending() }
+func (s *Engine) PendingInvalidations() (n int, age time.Duration) { return s.invalidations.Pending() }
 
 // Go calls f in a goroutine that Close waits for. It returns false if the cache is closing.
-func (s *Store) Go(f func()) bool { return s.goroutines.Go(f) }
+func (s *Engine) Go(f func()) bool { return s.goroutines.Go(f) }
 
 // Closing returns a context that is canceled when the cache closes.
-func (s *Store) Closing() context.Context { return s.closing }
+func (s *Engine) Closing() context.Context { return s.closing }
 
 // Fail stops the node after a panic in this package.
-func (s *Store) Fail(err error) { s.node.Fail(err) }
+func (s *Engine) Fail(err error) { s.node.Fail(err) }
 
 // IsClosed reports whether the cache is closed.
-func (s *Store) IsClosed() bool { return s.closed.Load() }
+func (s *Engine) IsClosed() bool { return s.closed.Load() }
 
 // Err returns an error if the cache is closed or the node failed.
-func (s *Store) Err() error {
+func (s *Engine) Err() error {
 	if s.closed.Load() {
 		return errs.ErrClosed
 	}
@@ -189,7 +189,7 @@ func (s *Store) Err() error {
 }
 
 // failOnPanic stops the node if recovered, the result of recover, is not nil. It reports whether it did.
-func (s *Store) failOnPanic(recovered any) bool {
+func (s *Engine) failOnPanic(recovered any) bool {
 	if recovered != nil {
 		s.Fail(panics.New(recovered))
 	}
@@ -197,7 +197,7 @@ func (s *Store) failOnPanic(recovered any) bool {
 }
 
 // CheckUsable returns an error if the cache is closed, the node failed, or ctx is done.
-func (s *Store) CheckUsable(ctx context.Context) error {
+func (s *Engine) CheckUsable(ctx context.Context) error {
 	if err := s.Err(); err != nil || ctx.Err() == nil {
 		return err
 	}
@@ -205,7 +205,7 @@ func (s *Store) CheckUsable(ctx context.Context) error {
 }
 
 // WithTimeout applies the cache's timeout to ctx, unless ctx already has a deadline.
-func (s *Store) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+func (s *Engine) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
 	}
@@ -220,10 +220,10 @@ func ignoreClosed(err error) error {
 }
 
 // sharedOf returns the shared state of the named map.
-func (s *Store) sharedOf(name string) *Shared { return &s.Counters.records.get(name).shared }
+func (s *Engine) sharedOf(name string) *Shared { return &s.Counters.records.get(name).shared }
 
 // ForgetAll tells the observer that this node is about to remove all entries of the named map.
-func (s *Store) ForgetAll(name string) {
+func (s *Engine) ForgetAll(name string) {
 	r := s.Counters.records.find(name)
 	if r != nil && r.shared.observed.Load() {
 		s.Observer.ForgetAll(name)
@@ -233,7 +233,7 @@ func (s *Store) ForgetAll(name string) {
 // EncodingOf returns the encoding that administrative tools should use for writes to the named map. latest
 // is the encoding recorded in [fsm.MapInfo], which is 0 before the map's first write. In that case, the
 // encoding with which this process opened the map is used.
-func (s *Store) EncodingOf(name string, latest uint8) value.Encoding {
+func (s *Engine) EncodingOf(name string, latest uint8) value.Encoding {
 	r := s.Counters.records.find(name)
 	if r != nil && latest == 0 {
 		latest = uint8(r.shared.encoding.Load())
@@ -245,7 +245,7 @@ func (s *Store) EncodingOf(name string, latest uint8) value.Encoding {
 }
 
 // warnIfUnitless logs a duration that is so short that it was probably written without a unit, as in TTL(300).
-func (s *Store) warnIfUnitless(mapName, option string, d time.Duration) {
+func (s *Engine) warnIfUnitless(mapName, option string, d time.Duration) {
 	if 0 < d && d < time.Millisecond && s.LogLimiter.Allow("unit "+option+"\n"+mapName) {
 		s.Log.Warn("duration is less than a millisecond: multiply it by a unit, such as time.Second",
 			"event", "duration_too_short", "map", mapName, "option", option, "duration", d)

@@ -1,9 +1,9 @@
-// Package local holds loaded values on one node: until the cluster has stored them, or for a while if it does not. That
+// Package loaded holds loaded values on one node: until the cluster has stored them, or for a while if it does not. That
 // happens in an outage, with a full budget, under load, or while another release needs the key's entry.
 //
 // A value is valid only while neither its key nor its tags have changed since its load started. The cache applies this
 // node's own writes and invalidations. Each [Value] carries what its reader needs to check for those of other nodes.
-package local
+package loaded
 
 import (
 	"math"
@@ -95,8 +95,8 @@ func (v *Value) cost(k Key) int64 {
 	return int64(valueOverhead + len(k.Key) + cap(v.Bytes) + cap(v.Tags))
 }
 
-// Store is the owner of a Cache.
-type Store interface {
+// Engine is the owner of a Cache.
+type Engine interface {
 	// MaxLocalBytes returns the cache's current memory limit.
 	MaxLocalBytes() int64
 	// Err returns an error if the node has stopped.
@@ -124,7 +124,7 @@ type Memory interface {
 // Cache is an LRU cache whose size is limited to [Store.MaxLocalBytes]. That limit shrinks as the
 // replicated entries grow. A Cache is safe for concurrent use.
 type Cache struct {
-	store  Store
+	engine Engine
 	node   Node
 	memory Memory
 	bytes  atomic.Int64 // memory used by the entries; written with mu held
@@ -139,8 +139,8 @@ type Cache struct {
 }
 
 // New returns an empty cache.
-func New(s Store, n Node, m Memory) *Cache {
-	c := &Cache{store: s, node: n, memory: m}
+func New(s Engine, n Node, m Memory) *Cache {
+	c := &Cache{engine: s, node: n, memory: m}
 	c.entries = c.newLRU()
 	c.sweeper = panics.AfterFunc(s.Fail, sweepInterval, c.sweep)
 	c.sweeper.Stop()
@@ -162,7 +162,7 @@ func (c *Cache) shrink() {
 	}
 }
 
-func (c *Cache) overLimit() bool { return c.bytes.Load() > c.store.MaxLocalBytes() }
+func (c *Cache) overLimit() bool { return c.bytes.Load() > c.engine.MaxLocalBytes() }
 
 func (c *Cache) evict() {
 	for c.overLimit() {
@@ -187,7 +187,7 @@ func (c *Cache) compact() {
 
 // sweep removes the values that have expired.
 func (c *Cache) sweep() {
-	stopped := c.store.Err() != nil
+	stopped := c.engine.Err() != nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, k := range c.entries.Keys() {
@@ -252,7 +252,7 @@ func (c *Cache) Add(k Key, v *Value) bool {
 	if ok && old.Start.At.After(v.Start.At) {
 		return false
 	}
-	if v.cost(k) > c.store.MaxLocalBytes() {
+	if v.cost(k) > c.engine.MaxLocalBytes() {
 		c.entries.Remove(k)
 		return false
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
-	"github.com/inelpandzic/imdgo/internal/kv/local"
+	"github.com/inelpandzic/imdgo/internal/kv/loaded"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/wait"
@@ -20,7 +20,7 @@ import (
 
 // Suppose that node A has loaded the price of tea, which B and C should get too. That takes a write through the leader.
 // If A's caller waited for it, a miss would be slower than in a local cache. So the caller normally returns first, and
-// the store runs in the background. In a cold start, A loads faster than the cluster replicates, so the pending stores
+// the store runs in the background. In a cold start, A loads faster than the cluster replicates, so the write-backs
 // are bounded: beyond one limit, callers wait briefly, and beyond another, stores are skipped.
 //
 // While the store is on its way, B may commit a new price, and invalidate tea. If the store landed after that removal,
@@ -50,14 +50,14 @@ const (
 	maxStoreAttempts = 8
 )
 
-// storeLimits bounds the pending stores of a node.
+// storeLimits bounds the write-backs of a node.
 type storeLimits struct {
 	unawaitedBytes, lateBytes atomic.Int64
 	replicated, partitioned   window
 }
 
-// A pendingStore is what a batch has to write.
-type pendingStore struct {
+// A writeBack is what a batch has to write.
+type writeBack struct {
 	values, removals []*flight
 	loadEnd          node.Moment
 	unawaitedBytes   int64         // its part of storeLimits.unawaitedBytes
@@ -98,7 +98,7 @@ func (f *fetch) prepareStore(b *batch) {
 			}
 		}
 	}
-	f.registerStore(b) // first, so that a caller that finds a local value also finds its store
+	f.registerWriteBack(b) // first, so that a caller that finds a local value also finds its store
 	areKept := true
 	for _, fl := range cacheable {
 		isKept := f.keep(fl)
@@ -152,27 +152,27 @@ func (fl *flight) obsoletesEntry() bool {
 	return isReplacement && r.panic == nil && !r.failed
 }
 
-// registerStore lets other calls find the pending store of b. Of two loads of a key, the one that started later counts,
+// registerWriteBack lets other calls find the write-back of b. Of two loads of a key, the one that started later counts,
 // as in the local cache: an invalidation may have overtaken the other.
-func (f *fetch) registerStore(b *batch) {
+func (f *fetch) registerWriteBack(b *batch) {
 	if len(b.values) == 0 {
 		return
 	}
 	b.hurry = make(chan struct{}, 1)
 	b.done = make(chan struct{})
-	f.Shared.PendingStores.Add(1)
+	f.Shared.WriteBacks.Add(1)
 	f.group.mu.Lock()
 	defer f.group.mu.Unlock()
 	for _, fl := range b.values {
-		other := f.group.pendingStores[f.key(fl.Key)]
+		other := f.group.writeBacks[f.key(fl.Key)]
 		if other == nil || other.stamp.Sequence < b.stamp.Sequence {
-			f.group.pendingStores[f.key(fl.Key)] = b
+			f.group.writeBacks[f.key(fl.Key)] = b
 		}
 	}
 }
 
-// runStore performs the writes of a batch.
-func (f *fetch) runStore(b *batch) {
+// runWriteBack performs the writes of a batch.
+func (f *fetch) runWriteBack(b *batch) {
 	defer f.finishStore(b)
 	if len(b.values)+len(b.removals) == 0 {
 		return
@@ -182,14 +182,14 @@ func (f *fetch) runStore(b *batch) {
 		select {
 		case <-time.After(wait.UntilNextTick(storeInterval)):
 		case <-b.hurry:
-		case <-f.Store.Closing().Done():
+		case <-f.Engine.Closing().Done():
 		}
 	}
 	ctx, skip := context.WithCancel(context.Background()) // each write applies the cache's timeout
 	defer skip()
 	lateBytes := &f.group.limits.lateBytes
 	memory := b.memory()
-	late := panics.AfterFunc(f.Store.Fail, maxStoreWait, func() {
+	late := panics.AfterFunc(f.Engine.Fail, maxStoreWait, func() {
 		f.group.end(b.flights, false)
 		if b.leases != nil { // writes may be stuck although the leader responds to lease requests
 			b.leases.ReleaseAfter(f.responseTimeout() - maxStoreWait)
@@ -236,26 +236,26 @@ func (f *fetch) finishStore(b *batch) {
 		return
 	}
 	for _, fl := range b.values {
-		if g.pendingStores[f.key(fl.Key)] == b {
-			delete(g.pendingStores, f.key(fl.Key))
+		if g.writeBacks[f.key(fl.Key)] == b {
+			delete(g.writeBacks, f.key(fl.Key))
 		}
 	}
 	b.values = nil
 	close(b.done)
-	f.Shared.PendingStores.Add(-1)
+	f.Shared.WriteBacks.Add(-1)
 	g.limits.unawaitedBytes.Add(-b.unawaitedBytes)
 }
 
-// pendingStoreOf returns the batch that is storing a value of key, or nil.
-func (g *Group) pendingStoreOf(key local.Key) *batch {
+// writeBackOf returns the batch that is storing a value of key, or nil.
+func (g *Group) writeBackOf(key loaded.Key) *batch {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.pendingStores[key]
+	return g.writeBacks[key]
 }
 
-// AwaitStore implements [kv.Observer]. It sends the store without delay, and waits for at most maxStoreWait.
-func (g *Group) AwaitStore(ctx context.Context, name, key string) {
-	b := g.pendingStoreOf(local.Key{Map: name, Key: key})
+// AwaitWriteBack implements [kv.Observer]. It sends the store without delay, and waits for at most maxStoreWait.
+func (g *Group) AwaitWriteBack(ctx context.Context, name, key string) {
+	b := g.writeBackOf(loaded.Key{Map: name, Key: key})
 	if b == nil {
 		return
 	}
@@ -267,17 +267,17 @@ func (g *Group) AwaitStore(ctx context.Context, name, key string) {
 	}
 }
 
-// FindPending implements [kv.Observer].
-func (g *Group) FindPending(s *kv.Shard, signature kv.Signature, key string) ([]byte, bool) {
-	k := local.Key{Map: s.Target.Name, Key: key}
-	if g.pendingStoreOf(k) == nil {
+// FindWriteBack implements [kv.Observer].
+func (g *Group) FindWriteBack(s *kv.Shard, signature kv.Signature, key string) ([]byte, bool) {
+	k := loaded.Key{Map: s.Target.Name, Key: key}
+	if g.writeBackOf(k) == nil {
 		return nil, false
 	}
 	v := g.local.Get(k, signature)
 	if v == nil {
 		return nil, false
 	}
-	isValid := validate(context.Background(), 0, s, []string{key}, []*local.Value{v})
+	isValid := validate(context.Background(), 0, s, []string{key}, []*loaded.Value{v})
 	return v.Bytes, isValid[0]
 }
 
@@ -291,10 +291,10 @@ func sizeOf(flights ...*flight) (size int) {
 }
 
 // memory returns the approximate memory that the store takes while it is pending.
-func (p *pendingStore) memory() int64 { return int64(sizeOf(p.values...) + goroutineOverhead) }
+func (p *writeBack) memory() int64 { return int64(sizeOf(p.values...) + goroutineOverhead) }
 
 // splitWrites divides the store into writes. The removals form one of their own, because they are not optional.
-func (p *pendingStore) splitWrites() (writes [][]*flight) {
+func (p *writeBack) splitWrites() (writes [][]*flight) {
 	room := 0
 	for _, fl := range p.values {
 		if sizeOf(fl) > room {
@@ -351,7 +351,7 @@ func (f *fetch) enterWindow(ctx context.Context, size int) (release func(), ok b
 		return func() { w.release(size) }, true
 	}
 	releaseOnce := sync.OnceFunc(func() { w.release(size) })
-	timer := panics.AfterFunc(f.Store.Fail, maxWindowUse, releaseOnce)
+	timer := panics.AfterFunc(f.Engine.Fail, maxWindowUse, releaseOnce)
 	return func() {
 		timer.Stop()
 		releaseOnce()
@@ -416,7 +416,7 @@ func (fl *flight) loaded() kv.Loaded {
 
 // recordStoreError counts and logs that n values could not be stored, unless err is nil.
 func (l *loader) recordStoreError(n int, err error) {
-	if err == nil || l.Store.Closing().Err() != nil {
+	if err == nil || l.Engine.Closing().Err() != nil {
 		return
 	}
 	if errors.Is(err, errs.ErrSkipped) {
@@ -425,12 +425,12 @@ func (l *loader) recordStoreError(n int, err error) {
 	total := l.Counters.StoreErrors.Add(uint64(n))
 	isTooLarge := errors.Is(err, errs.ErrTooLarge) && !errors.Is(err, kv.ErrTagsTooLarge)
 	switch {
-	case isTooLarge && l.Store.LogLimiter.Allow("too large\n"+l.Name):
-		l.Store.Log.Warn("loaded value is too large to be cached: use OpenInvalidationMap, under a new name, because "+
+	case isTooLarge && l.Engine.LogLimiter.Allow("too large\n"+l.Name):
+		l.Engine.Log.Warn("loaded value is too large to be cached: use OpenInvalidationMap, under a new name, because "+
 			"the cluster rejects another kind of map under this one",
 			"event", "load_store_failed", "map", l.Name, "error", err, "total", total)
-	case !isTooLarge && l.Store.LogLimiter.Allow("unstored"):
-		l.Store.Log.Warn("failed to store loaded value", "event", "load_store_failed", "map", l.Name,
+	case !isTooLarge && l.Engine.LogLimiter.Allow("unstored"):
+		l.Engine.Log.Warn("failed to store loaded value", "event", "load_store_failed", "map", l.Name,
 			"error", err, "total", total)
 	}
 }
