@@ -6,9 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/checkin"
-	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
 // This file connects package checkin to the node.
@@ -29,23 +27,6 @@ func (s *Engine) startCheckIns() {
 		_ = s.checkIns.CheckIn(s.closing) // Run retries it
 	}
 	s.Go(func() { s.checkIns.Run(s.reloads.Report) })
-}
-
-// awaitReady waits until the node is ready, and has checked in.
-func (s *Engine) awaitReady(ctx context.Context) error {
-	for {
-		if err := s.node.Readiness.WaitReady(ctx); err != nil || s.checkIns == nil {
-			return err
-		}
-		err := s.checkIns.CheckIn(forward.WaitForLeader(ctx))
-		if err == nil || errors.Is(err, errs.ErrTooLarge) {
-			return err
-		}
-		wait.Sleep(ctx, checkInRetryInterval)
-		if ctx.Err() != nil {
-			return errors.Join(errs.WithContext(ctx, errs.ErrTimeout), errNotCheckedIn)
-		}
-	}
 }
 
 // CheckIn checks in without waiting for the next tick, if that is due and the node reaches a leader.
@@ -78,17 +59,6 @@ func (s *Engine) awaitsCheckIn() bool {
 	}
 	hasRecovered := s.node.IsServing() && s.checkIns.HasEverCheckedIn()
 	return !hasRecovered || s.node.Outage() == 0
-}
-
-// checkServing returns nil if Get finds the cluster's entries.
-func (s *Engine) checkServing() error {
-	if err := s.node.Readiness.Readable(); err != nil {
-		return err
-	}
-	if !s.node.IsServing() {
-		return errNotCheckedIn
-	}
-	return nil
 }
 
 // checkOut checks this process out. A failure loses nothing, so it is not an error of Close.

@@ -27,16 +27,6 @@ type Counters struct {
 	LastRename   atomic.Pointer[Rename]   // likewise for a value in which a field seems to have been renamed
 }
 
-// CountRead counts a lookup of GetOrLoad that found no usable entry in the map. hit reports whether the
-// value was found in this node's unreplicated cache of loaded values instead.
-func (c *Counters) CountRead(hit bool) {
-	if hit {
-		c.Hits.add()
-	} else {
-		c.Misses.add()
-	}
-}
-
 // Loads counts the loads of GetOrLoad.
 type Loads struct {
 	Loaded, Failed         atomic.Uint64 // calls of a load function that succeeded and that failed, respectively

@@ -10,6 +10,8 @@
 // that none is lost, and package registry keeps the options of the maps up to date. None of them knows the types of
 // this package.
 //
+// The files whose names start with "load" serve only package loader.
+//
 // These types work on encoded keys and values. Only [Typed] knows the caller's key and value types. The
 // compiler instantiates generic code for each pair of types, so keep Typed small, and do not embed fields
 // in generic types: their promoted methods are instantiated too.

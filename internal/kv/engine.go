@@ -3,7 +3,6 @@ package kv
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -12,7 +11,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/inelpandzic/imdgo/internal/config"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/checkin"
 	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
@@ -114,32 +112,6 @@ func (s *Engine) attach(n *node.Node, log hclog.Logger) {
 	s.watermarks = &checkin.Watermarks{Node: n, Closing: s.closing, Go: s.Go}
 }
 
-// MaxLocalBytes returns the current memory limit of this node's unreplicated cache of loaded values. That
-// cache, the pending invalidations and the read tables share one budget; the tables get what the other two leave.
-func (s *Engine) MaxLocalBytes() int64 {
-	limit := s.node.MetadataState().Local.Limit()
-	return max(limit-pendingMemory{s.node}.Limit(), limit/2)
-}
-
-// WaitReady waits until this node can serve reads and writes, or until a member accepts this client.
-func (s *Engine) WaitReady(ctx context.Context) (err error) {
-	defer errs.Catch(s.Fail, &err)
-	err = s.waitReady(ctx)
-	if errors.Is(err, context.Canceled) && errors.Is(err, errs.ErrNoLeader) { // after ErrNoLeader, a program may serve
-		return fmt.Errorf("%w: %v", errs.ErrCanceled, err)
-	}
-	return err
-}
-
-func (s *Engine) waitReady(ctx context.Context) error {
-	if s.IsClient() {
-		return errs.Wrap("waiting for a member", "", s.callMembers(ctx, s.client.Ping))
-	}
-	ctx, cancel := s.WithTimeout(ctx)
-	defer cancel()
-	return errs.Wrap("waiting for readiness", "", s.orClosed(s.awaitReady(ctx)))
-}
-
 // orClosed replaces the error of a read with ErrClosed if the cache has closed meanwhile. Close ends such a read only
 // after the check-out, so it may fail for another reason first.
 func (s *Engine) orClosed(err error) error {
@@ -147,21 +119,6 @@ func (s *Engine) orClosed(err error) error {
 		return errs.ErrClosed
 	}
 	return err
-}
-
-// Readable returns nil if this node can serve local reads; see [node.Readiness.Serviceable].
-func (s *Engine) Readable() (err error) {
-	defer errs.Catch(s.Fail, &err)
-	if err := s.Err(); err != nil {
-		return errs.Wrap("checking local reads", "", err)
-	}
-	if err := s.node.Readiness.Serviceable(); err != nil {
-		return errs.Wrap("checking local reads", "", err)
-	}
-	if s.awaitsCheckIn() && s.node.Readiness.Readable() == nil {
-		return errs.Wrap("checking local reads", "", errNotCheckedIn)
-	}
-	return nil
 }
 
 // PendingInvalidations returns the number of this node's invalidations that it has not yet seen applied,
@@ -217,37 +174,4 @@ func ignoreClosed(err error) error {
 		return nil
 	}
 	return err
-}
-
-// sharedOf returns the shared state of the named map.
-func (s *Engine) sharedOf(name string) *Shared { return &s.Counters.records.get(name).shared }
-
-// ForgetAll tells the observer that this node is about to remove all entries of the named map.
-func (s *Engine) ForgetAll(name string) {
-	r := s.Counters.records.find(name)
-	if r != nil && r.shared.observed.Load() {
-		s.Observer.ForgetAll(name)
-	}
-}
-
-// EncodingOf returns the encoding that administrative tools should use for writes to the named map. latest
-// is the encoding recorded in [fsm.MapInfo], which is 0 before the map's first write. In that case, the
-// encoding with which this process opened the map is used.
-func (s *Engine) EncodingOf(name string, latest uint8) value.Encoding {
-	r := s.Counters.records.find(name)
-	if r != nil && latest == 0 {
-		latest = uint8(r.shared.encoding.Load())
-	}
-	if value.Encoding(latest) == value.Raw {
-		return value.Raw
-	}
-	return value.Msgpack
-}
-
-// warnIfUnitless logs a duration that is so short that it was probably written without a unit, as in TTL(300).
-func (s *Engine) warnIfUnitless(mapName, option string, d time.Duration) {
-	if 0 < d && d < time.Millisecond && s.LogLimiter.Allow("unit "+option+"\n"+mapName) {
-		s.Log.Warn("duration is less than a millisecond: multiply it by a unit, such as time.Second",
-			"event", "duration_too_short", "map", mapName, "option", option, "duration", d)
-	}
 }

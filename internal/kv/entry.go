@@ -8,6 +8,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 )
 
@@ -69,4 +70,28 @@ func CheckCount(n int) error {
 	}
 	return fmt.Errorf("%w: operation has %d entries (max %d); split the entries into several calls",
 		errs.ErrTooLarge, n, command.MaxElements)
+}
+
+// checkEntry returns an error if the key or the value cannot be stored.
+func (m *Map) checkEntry(key Key, v Value) error {
+	if err := key.Check(); err != nil {
+		return err
+	}
+	return m.CheckValue(v)
+}
+
+// CheckValue returns an error if v could not be encoded, carries invalid tags, or exceeds the maximum size.
+func (m *Map) CheckValue(v Value) error {
+	limit := m.Engine.Config.MaxValue
+	if _, ok := v.Err.(value.LimitError); ok {
+		return fmt.Errorf("%w: %w (max %d); see WithMaxValueSize", errs.ErrTooLarge, v.Err, limit)
+	}
+	if v.Err != nil {
+		return errs.Invalidf("%w", v.Err)
+	}
+	if len(v.Bytes) > limit {
+		return fmt.Errorf("%w: value is %d bytes (max %d); see WithMaxValueSize", errs.ErrTooLarge,
+			len(v.Bytes), limit)
+	}
+	return v.TagsErr
 }

@@ -43,13 +43,6 @@ func newReader(m *Map) reader {
 	return r
 }
 
-// UseForLoads makes the reader that of GetOrLoad. [Typed.Get] then misses the entries that may need a reload, and no
-// miss is counted, because a closer look may still find a value to return.
-func (r *reader) UseForLoads() {
-	r.callerCountsMisses = true
-	r.missesDoubtful = r.m.Engine.checkIns != nil
-}
-
 // isRestricted reports whether [Map.mayReadLocally] can be false for any key.
 func (r *reader) isRestricted() bool { return r.bounded || r.pending.IsActive() || !r.node.IsServing() }
 

@@ -3,9 +3,11 @@ package kv
 import (
 	"cmp"
 	"context"
+	"iter"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/watch"
 )
@@ -85,4 +87,58 @@ func (f changeFeed) nextBatch(ctx, running context.Context, w *watch.Watcher, si
 		return err
 	}
 	return checkType(f.table, f.target.Type)
+}
+
+// Watch yields batches of changes to keys in a replicated map. It builds them with newChange, so
+// that they need not be copied into the public type.
+func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
+	newChange func(kind fsm.ChangeKind, key K, v V, version uint64) C) iter.Seq2[[]C, error] {
+	encoded := t.Keys(keys)
+	for i, key := range encoded {
+		encoded[i] = key.clone()
+	}
+	return func(yield func([]C, error) bool) {
+		var batch []C
+		decode := func(changes []fsm.Change) int {
+			batch = decodeChanges(t, changes, newChange)
+			return len(batch)
+		}
+		body := func() bool {
+			changes := batch
+			batch = nil // an idle watcher must not retain values
+			return yield(changes, nil)
+		}
+		feed := changeFeed{t.m.Engine, t.table, &t.m.Target}
+		if err := feed.watch(ctx, encoded, decode, body); err != nil {
+			yield(nil, err)
+		}
+	}
+}
+
+// decodeChanges converts the changes that a watcher of t should see.
+func decodeChanges[K value.Key, V, C any](t *Typed[K, V], changes []fsm.Change,
+	newChange func(kind fsm.ChangeKind, key K, v V, version uint64) C) []C {
+	var batch []C
+	if len(changes) > 0 {
+		batch = make([]C, 0, len(changes))
+	}
+	for _, c := range changes {
+		key, err := t.keys.Decode(c.Entry.Key())
+		if err != nil {
+			continue // K cannot hold the key
+		}
+		visible := t.m.Checker.filterChange(&c)
+		if !visible {
+			continue
+		}
+		v, err := t.decodeShared(t.table, c.Entry, c.Value)
+		if err != nil {
+			t.m.Checker.warnUnreadable(err)
+			if c.Kind == fsm.Stored {
+				c.Kind = fsm.Deleted // Get misses the entry
+			}
+		}
+		batch = append(batch, newChange(c.Kind, key, v, c.Value.Version()))
+	}
+	return batch
 }

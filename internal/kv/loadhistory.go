@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/kv/loaded"
 	"github.com/inelpandzic/imdgo/internal/lease"
 )
@@ -78,5 +79,36 @@ func (h replicaHistory) CheckTags(_ context.Context, _ time.Duration, checks []*
 		if c.Now < c.Since { // the replica has applied nothing since then
 			c.First = 0
 		}
+	}
+}
+
+// Track starts recording changes to key, and returns the version that this node has applied. For an
+// untracked key, [Shard.Changes] returns only an upper bound on the version of its last change.
+func (s *Shard) Track(key string) (fsm.Tracking, uint64) { return s.backend.track(key) }
+
+// Changes returns when keys last changed, according to this node's replica or the partition's leader.
+// The result is empty if the leader does not respond in time.
+func (s *Shard) Changes(ctx context.Context, timeout time.Duration, keys []string) lease.Result {
+	if s.Err != nil {
+		return lease.Result{}
+	}
+	return s.backend.changes(ctx, timeout, keys)
+}
+
+// A TagCheck determines whether any tag of a loaded value has been invalidated since the load started.
+type TagCheck struct {
+	Tags  command.Tags
+	Since uint64 // the version of the shard's group when the load started
+
+	First uint64 // the version of the first invalidation after Since; 0 if there was none
+	Now   uint64 // the version of the shard's group at the time of the check
+}
+
+// CheckTags fills in First and Now of the checks, which must fit into one lease request. For a replicated map, it
+// consults the local replica. For a partitioned map, it queries the partition's leader. It leaves a check that it
+// cannot make unchanged.
+func (s *Shard) CheckTags(ctx context.Context, timeout time.Duration, checks []*TagCheck) {
+	if s.Err == nil {
+		s.backend.checkTags(ctx, timeout, checks)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -65,4 +66,10 @@ func (s *RefreshSchedule) dueBetween(b store.Birth, expiry int64) (earliest, lat
 		latest = min(latest, expiry-max(expiry-max(birth, 0), 0)/10)
 	}
 	return min(earliest, latest), latest
+}
+
+// MayBeDue reports whether the local entry under key in a replicated map may be due for a refresh. It is a
+// cheap test that lets most reads skip [Typed.Peek] and [RefreshSchedule.IsDue].
+func (t *Typed[K, V]) MayBeDue(key K) bool {
+	return t.m.Refresh.mayBeDue(t.table, t.kind, t.keys.EncodeIn(new(value.KeyBuffer), key))
 }

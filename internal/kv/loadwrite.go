@@ -8,25 +8,10 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/lease"
 	"github.com/inelpandzic/imdgo/internal/node"
 )
-
-// Track starts recording changes to key, and returns the version that this node has applied. For an
-// untracked key, [Shard.Changes] returns only an upper bound on the version of its last change.
-func (s *Shard) Track(key string) (fsm.Tracking, uint64) { return s.backend.track(key) }
-
-// Changes returns when keys last changed, according to this node's replica or the partition's leader.
-// The result is empty if the leader does not respond in time.
-func (s *Shard) Changes(ctx context.Context, timeout time.Duration, keys []string) lease.Result {
-	if s.Err != nil {
-		return lease.Result{}
-	}
-	return s.backend.changes(ctx, timeout, keys)
-}
 
 // Loaded is a value that a load function returned, encoded for [Shard.SetIfUnchanged].
 type Loaded struct {
@@ -134,20 +119,41 @@ func withoutGrowth(values []Loaded) []Loaded {
 	return slices.DeleteFunc(slices.Clone(values), func(v Loaded) bool { return !v.isRemoval() })
 }
 
-// A TagCheck determines whether any tag of a loaded value has been invalidated since the load started.
-type TagCheck struct {
-	Tags  command.Tags
-	Since uint64 // the version of the shard's group when the load started
+// defaultLoadTTL is the TTL of a loaded value if no option sets one. Entries outlive deployments, so nothing else
+// would remove a value whose invalidation was forgotten.
+const defaultLoadTTL = 24 * time.Hour
 
-	First uint64 // the version of the first invalidation after Since; 0 if there was none
-	Now   uint64 // the version of the shard's group at the time of the check
+// LoadTTL is [Map.WriteTTL] for a loaded value. Its default is not explicit, so the map's TTL or TTLFunc overrides it.
+func (m *Map) LoadTTL(opts WriteOptions) (command.TTL, error) {
+	ttl, err := m.WriteTTL(opts)
+	if ttl == (command.TTL{}) {
+		ttl.Nanoseconds = int64(defaultLoadTTL)
+	}
+	return ttl, err
 }
 
-// CheckTags fills in First and Now of the checks, which must fit into one lease request. For a replicated map, it
-// consults the local replica. For a partitioned map, it queries the partition's leader. It leaves a check that it
-// cannot make unchanged.
-func (s *Shard) CheckTags(ctx context.Context, timeout time.Duration, checks []*TagCheck) {
-	if s.Err == nil {
-		s.backend.checkTags(ctx, timeout, checks)
+// Lifetime returns the TTL that an entry written with ttl would get, or 0 if it would not expire.
+func (m *Map) Lifetime(ttl command.TTL) time.Duration {
+	if ttl.Capped {
+		own := time.Duration(ttl.Nanoseconds)
+		return min(own, cmp.Or(m.Lifetime(command.TTL{}), own))
 	}
+	if ttl.Explicit {
+		return time.Duration(ttl.Nanoseconds)
+	}
+	info, _ := m.Engine.node.Table(m.Name).Info()
+	switch declared := time.Duration(info.TTL); {
+	case m.MapTTL != 0 && (declared == 0 || m.MapTTL < declared): // the handle's TTL may not be registered yet
+		return m.MapTTL
+	case info.HasTTL:
+		return declared
+	}
+	return time.Duration(ttl.Nanoseconds)
+}
+
+// Capacity returns an upper bound for the bytes of the map's entries on this node.
+func (m *Map) Capacity() int64 {
+	capacity := m.Engine.node.Capacity()
+	info, _ := m.Engine.node.Table(m.Name).Info()
+	return min(capacity, cmp.Or(info.MaxBytes, capacity))
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"reflect"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -134,31 +136,58 @@ func (s *Shard) SetValidation(e group.Entry, validation store.Validation) {
 	}
 }
 
-// probeLocally tries to serve a lookup from this node's replica, and reports whether it could.
-//
-// The key can stay on the caller's stack. That is why it is separate from h, and why the backend is not called
-// through its interface.
-func (m *Map) probeLocally(ctx context.Context, h *Hit, key string) bool {
-	switch b := h.Shard.backend.(type) {
-	case *replicatedBackend:
-		if !m.guarantee.Linearizable && m.isCurrent() {
-			h.fill(h.Shard.probeReplica(ctx, b, key))
-			return true
-		}
-	case *partitionBackend:
-		if m.isEventual() {
-			filter := h.Shard.newTagFilter()
-			e, err := b.lookupLocally(ctx, key)
-			return filter.Hides(e.Tags) || h.fill(e, err)
-		}
-	}
-	return false
+// UseForLoads makes the reader that of GetOrLoad. [Typed.Get] then misses the entries that may need a reload, and no
+// miss is counted, because a closer look may still find a value to return.
+func (r *reader) UseForLoads() {
+	r.callerCountsMisses = true
+	r.missesDoubtful = r.m.Engine.checkIns != nil
 }
 
-// fill stores the result of a lookup in h, and reports whether the lookup succeeded.
-func (h *Hit) fill(e group.Entry, err error) bool {
-	if err == nil && e.Found() {
-		h.Entry = e
+// AwaitRemovals waits until the pending invalidations of keys, and of all tags, have been applied. It returns early if
+// the deadline passes or ctx is done, or if there is an outage.
+func (s *Shard) AwaitRemovals(ctx context.Context, deadline time.Time, keys []string) {
+	mayHideByTag := s.Target.Format.Marked() && s.Engine.invalidations.Tags().IsActive()
+	if !slices.ContainsFunc(keys, s.Hides) && !mayHideByTag {
+		return
 	}
-	return err == nil
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	_, _ = s.Engine.invalidations.Ticket(s.at).Await(ctx) // Invalidate returns any error, or the queue logs it
+}
+
+// IsMismatched reports whether the map exists with another type, or did when s became a placeholder. The cluster then
+// rejects the invalidations of this handle, so nothing may be cached for it.
+func (s *Shard) IsMismatched() bool {
+	if s.Err != nil {
+		return errors.Is(s.Err, errs.ErrMapMismatch)
+	}
+	return s.checkType() != nil
+}
+
+// DecodeEntry is like [Typed.DecodeHit] for a lookup that has found an entry, but counts no read.
+func (t *Typed[K, V]) DecodeEntry(h *Hit) (V, error) { return t.decode(h.Shard, &h.Entry) }
+
+// MayShare reports whether several callers may get the same value v. Each may modify the bytes of its own.
+func (m *Map) MayShare(v any) bool {
+	t := reflect.TypeOf(v)
+	isBytes := t != nil && t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8
+	return !m.Schema.CopyOnRead && !isBytes
+}
+
+// MarkUsed counts a use of the local entry of h, for eviction and for MaxIdle, but no hit.
+func (m *Map) MarkUsed(h *Hit) {
+	if e, v := h.Local(); e != nil {
+		h.Shard.Table.MarkRead(e)
+		m.renewer.renewLocal(h.Shard, e, v)
+	}
+}
+
+// CountRead counts a lookup of GetOrLoad that found no usable entry in the map. hit reports whether the
+// value was found in this node's unreplicated cache of loaded values instead.
+func (c *Counters) CountRead(hit bool) {
+	if hit {
+		c.Hits.add()
+	} else {
+		c.Misses.add()
+	}
 }

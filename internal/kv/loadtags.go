@@ -1,0 +1,32 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+)
+
+// This file implements the tags by which an invalidation map removes the tracking entries of a key.
+
+// KeyTag returns the tag that all tracking entries of a key in an invalidation map have. Operators type it.
+func (m *Map) KeyTag(keyText string) string { return "imdgo.key/" + m.Name + "/" + keyText }
+
+// budgetPerKeyTag keeps the tags of [Map.InvalidateKeyTags] within a quarter of [pendingMemory.Limit]. Each takes up
+// to 16 bytes.
+const budgetPerKeyTag = 4 * 64 * 16
+
+// InvalidateKeyTags is [Engine.InvalidateTags] for tags that only entries of m carry. If too many tags are pending, it
+// invalidates all of m instead. The queue would otherwise overflow, and remove the tagged entries of all maps.
+func (m *Map) InvalidateKeyTags(ctx context.Context, tags []string) error {
+	s := m.Engine
+	running := s.numKeyTags.Add(int64(len(tags)))
+	defer s.numKeyTags.Add(-int64(len(tags)))
+	mayOverflow := !s.IsClient() && running+s.invalidations.Tags().Len() > s.node.MemoryBudget()/budgetPerKeyTag
+	if mayOverflow && len(tags) > 0 {
+		return m.InvalidateAll(ctx)
+	}
+	_, err := s.InvalidateTags(ctx, tags)
+	if err == nil && s.IsClient() {
+		err = m.sendKeys(ctx, []Key{{}}) // has no entry, but makes the cluster check the map's type
+	}
+	return m.Wrap("invalidating entries", cmp.Or(err, m.checkType()))
+}
