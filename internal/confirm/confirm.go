@@ -6,6 +6,9 @@
 // callers share them at both steps; see rounds. The leader alone decides which members to skip, so that an
 // unresponsive one delays the whole cluster only once; see follower. It does not wait for members that are
 // starting or closing, which it tells by their check-ins.
+//
+// A follower that asked only after applying its own write would add a round trip to the leader. So it asks as soon as
+// it has stored the entry, and the leader holds the request until it has committed that index; see [Manager.AskEarly].
 package confirm
 
 import (
@@ -41,8 +44,9 @@ type Manager struct {
 	metadata   *group.Group
 	local      func() (Local, bool)
 	goroutines panics.Group
-	changed    wait.Signal // broadcast when the leader may have changed
-	started    atomic.Bool // see MarkStarted
+	changed    wait.Signal  // broadcast when the leader may have changed
+	started    atomic.Bool  // see MarkStarted
+	expected   atomic.Int64 // see Expect
 
 	mu     sync.Mutex // guards the fields below
 	term   *term      // nil if no leader is known
@@ -57,6 +61,26 @@ func New(metadata *group.Group, local func() (Local, bool), fail func(error)) *M
 // MarkStarted must be called before this process sends its first check-in. Until then it serves no entries, and
 // confirms any index immediately. The leader asks only if a crashed predecessor had the same data directory.
 func (m *Manager) MarkStarted() { m.started.Store(true) }
+
+// Expect announces a write that Await will follow. The caller must call done when the write has ended. It affects only
+// speed: without it, the round starts in Await.
+func (m *Manager) Expect() (done func()) {
+	m.expected.Add(1)
+	return func() { m.expected.Add(-1) }
+}
+
+// AskEarly is [group.Config.OnOwnEntry]. It starts the round that the expected callers are about to need, so that the
+// leader has the request when it commits the entry. That is safe even if another entry takes the index, because a round
+// proves only that the members have applied the index.
+func (m *Manager) AskEarly(index uint64) {
+	if m.expected.Load() == 0 {
+		return
+	}
+	t, _ := m.currentTerm()
+	if t != nil {
+		t.rounds.start(index)
+	}
+}
 
 // Await waits until all connected members have applied what this node has applied. It gives up after a second, when ctx
 // is done, and in an outage.

@@ -43,8 +43,25 @@ func (t *term) await(ctx context.Context, index uint64) bool {
 	return t.ctx.Err() == nil
 }
 
-// runRound runs one round. It retries, because a node can learn of an election before or after the others.
+// runRound runs one round.
+//
+// Suppose that an early round times out, because its entry takes 0.9 s to commit. If the round ended then, its callers
+// would have waited for the members for only 0.1 s. So it asks again, once this node has applied the index.
 func (t *term) runRound(index uint64) {
+	isEarly := !t.Replica.HasApplied(index)
+	confirmed := t.ask(index)
+	if confirmed || !isEarly {
+		return
+	}
+	applied := t.Replica.AwaitApplied(t.ctx, index) // at the latest, the next check-in takes the index
+	if applied {
+		t.ask(index)
+	}
+}
+
+// ask reports whether the leader confirms index within the timeout. It retries, because a node can learn of an election
+// before or after the others.
+func (t *term) ask(index uint64) bool {
 	ctx, cancel := context.WithTimeout(t.ctx, timeout)
 	defer cancel()
 	for ctx.Err() == nil {
@@ -55,10 +72,11 @@ func (t *term) runRound(index uint64) {
 			err = t.call(ctx, t.leader, methodAwaitAll, index)
 		}
 		if err == nil {
-			return
+			return true
 		}
 		wait.Sleep(ctx, retryInterval)
 	}
+	return false
 }
 
 // awaitMembers waits on the leader until every member that may serve has applied index, or is skipped. Any other

@@ -89,11 +89,13 @@ func (b batcher) submit(ctx context.Context, op string, kind command.Kind,
 			return b.m.Wrap(op, err)
 		}
 	}
+	done := b.m.Engine.expectMembers(b.m.waitsForAll)
 	results := panics.ForEach(batches, func(_ int, batch *shardBatch) error {
 		size, encode := operation(batch)
 		_, err := batch.shard.Do(ctx, kind, op, size, encode)
 		return err
 	})
+	done()
 	joined := errors.Join(results...)
 	if joined == nil && len(batches) > 0 {
 		b.m.awaitMembers(ctx)

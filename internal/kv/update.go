@@ -100,7 +100,10 @@ func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 		return nil, m.Wrap(opUpdate, err)
 	}
 	queue := updateKey{s, strings.Clone(key.Encoded)} // the queue can outlive its first caller
-	if err := m.Engine.updates.do(ctx, queue, u); err != nil {
+	done := m.Engine.expectMembers(m.waitsForAll)
+	err = m.Engine.updates.do(ctx, queue, u)
+	done()
+	if err != nil {
 		return nil, err
 	}
 	if u.panic != nil {

@@ -30,6 +30,9 @@ func (q *Queue) Ticket(g Group) *Ticket {
 		followsPartitions: !g.IsMetadata()}
 }
 
+// HasPartitions reports whether the ticket waits for a partition.
+func (t *Ticket) HasPartitions() bool { return t.followsPartitions && t.partitions > 0 }
+
 // Await waits until the removals are applied or ctx is done, and reports whether they are. It does not wait for a
 // group that has an outage. It fails only if the cluster has rejected the removals.
 func (t *Ticket) Await(ctx context.Context) (applied bool, err error) {

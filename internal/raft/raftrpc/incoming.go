@@ -222,6 +222,7 @@ func (t *Transport) enqueue(q *rpc.Incoming, message any, mayBlock bool) (wouldB
 		case response := <-respCh:
 			recordMetrics(response.Error)
 			rejectDiscarded(message, response)
+			t.reportStored(message, response)
 			t.respond(q, response, true)
 			if r, ok := response.Response.(*raft.RequestVoteResponse); ok && !r.Granted {
 				t.cfg.OnVoteRejected(message.(*raft.RequestVoteRequest))
@@ -239,6 +240,22 @@ func (t *Transport) enqueue(q *rpc.Incoming, message any, mayBlock bool) (wouldB
 		q.Go(respond)
 	}
 	return false
+}
+
+// reportStored calls [Config.OnStored] if Raft has accepted an append.
+func (t *Transport) reportStored(request any, response raft.RPCResponse) {
+	r, ok := response.Response.(*raft.AppendEntriesResponse)
+	if !ok || !r.Success || t.cfg.OnStored == nil {
+		return
+	}
+	q := request.(*raft.AppendEntriesRequest)
+	if len(q.Entries) == 0 {
+		return
+	}
+	last := q.Entries[len(q.Entries)-1]
+	if last.Type == raft.LogCommand && last.Term == q.Term {
+		t.cfg.OnStored(last)
+	}
 }
 
 // respond sends Raft's response to the sender of q. Once the transport is closed it sends an error instead,

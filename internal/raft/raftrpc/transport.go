@@ -70,6 +70,9 @@ type Config struct {
 	// Intercept is called for each incoming message other than a heartbeat. If it returns true, its
 	// response is sent and Raft never sees the message.
 	Intercept func(message any) (raft.RPCResponse, bool)
+	// OnStored, if not nil, is called before this node acknowledges an append that ends with a command of the leader's
+	// term.
+	OnStored func(last *raft.Log)
 	// Suspended, if not nil, reports whether this node is barred from campaigning, and so must not request
 	// votes.
 	Suspended func() bool
