@@ -213,6 +213,22 @@ func TestEncodeRejectsAShortEncodingOfLargeElements(t *testing.T) {
 	rejectValue(t, slices.Repeat([]*buffered{{}}, 1000), "decoded size exceeds the limit")
 }
 
+// No part is large or has a marshaler, so only the encoder's own count of the memory can reveal the excess.
+func TestEncodeCountsTheMemoryOfAllParts(t *testing.T) {
+	type padded struct {
+		Buffer [4 << 10]byte `msgpack:"-"`
+	}
+	const n = 10_000
+	rejectValue(t, slices.Repeat([]*padded{{}}, n), "decoded size exceeds the limit")
+
+	asByte := codecOf(func(*padded) ([]byte, error) { return []byte{1}, nil },
+		func([]byte, *padded) error { return nil })
+	_, err := mustCodec[[]*padded](t, asByte).Encode(slices.Repeat([]*padded{{}}, n))
+	if err == nil {
+		t.Error("with a codec, a value was encoded that no node can read")
+	}
+}
+
 // Every value that can be written must be readable.
 func TestEncodeRejectsValuesThatTakeFarMoreMemory(t *testing.T) {
 	testtier.Long(t)
