@@ -61,7 +61,7 @@ type options struct {
 }
 
 // ReadOnly rejects every request that modifies the cache or the cluster with status 403. It also
-// rejects /v1/verify and /v1/state-hash, which pause writes.
+// rejects /v1/verify and /v1/state-hash, which read every entry.
 func ReadOnly() Option { return func(o *options) { o.readOnly = true } }
 
 // HideValues withholds the values of entries from clients. Keys, sizes, versions and TTLs remain

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/inelpandzic/imdgo/eviction"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/snapshot"
@@ -258,16 +259,20 @@ func (st *state) invariants() error {
 
 func (s *mapState) invariants() error {
 	var entries, cost int64
+	held := map[eviction.Policy[*store.Entry]]int{s.policy: 0, s.migration.from: 0}
 	s.entries.Each(func(e *store.Entry) {
 		entries++
+		held[s.policyOf(e)]++
 		cost += store.TaggedCost([]byte(e.Key()), e.Value().Bytes(), e.Value().Tags()) + policyCost(s.limits.policy)
 	})
 	if s.entries.Len() != entries || s.cost != cost {
 		return fmt.Errorf("the counters say %d entries with cost %d, want %d entries with cost %d",
 			s.entries.Len(), s.cost, entries, cost)
 	}
-	if s.policy != nil && int64(s.policy.Len()) != entries {
-		return fmt.Errorf("the eviction policy has %d entries, want %d", s.policy.Len(), entries)
+	for policy, want := range held {
+		if policy != nil && policy.Len() != want {
+			return fmt.Errorf("an eviction policy has %d entries, want %d", policy.Len(), want)
+		}
 	}
 	return nil
 }

@@ -205,7 +205,7 @@ function comparison() {
   return h(
     'div.actions',
     h('button.button', { onclick: compare, disabled: compared.busy }, compared.busy ? 'Verifying…' : 'Verify replicas'),
-    h('span', { class: compared.level || 'dim', role: 'status' }, compared.text || 'Pauses writes for 0.2 to 1 s per million entries.'),
+    h('span', { class: compared.level || 'dim', role: 'status' }, compared.text || 'Every instance reads all its entries.'),
   )
 }
 

@@ -139,6 +139,7 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 	version := m.group.State.ProtocolVersion()
 	err := m.group.State.Apply(log.Index, log.Data)
 	m.group.cfg.Metrics.Applies.Add(time.Since(start), 1)
+	m.startChecksums()
 	if err != nil {
 		m.replica.life.fail(err)
 		return nil
@@ -159,6 +160,17 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 	m.keepWithinBudget()
 	m.advanced.Broadcast()
 	return nil
+}
+
+// startChecksums hashes the entries in the background, if the last log entry has asked for that.
+func (m *stateMachine) startChecksums() {
+	life := m.replica.life
+	for _, task := range m.group.State.TakeChecksumTasks() {
+		started := life.calls.Go(func() { task(life.ctx) })
+		if !started {
+			task(life.ctx) // the replica has stopped, so the task only closes its view
+		}
+	}
 }
 
 // markSeen is called before readers can see the effects of the log entry at index; see [Group.Seen].

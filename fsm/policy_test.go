@@ -1,0 +1,51 @@
+package fsm
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
+
+// Writes, removals and evictions reach entries on both sides of the cursor, and a second change interrupts the first.
+func TestPolicyChangesInSteps(t *testing.T) {
+	const n = 6 * migrationStep
+	r := newReplica(t)
+	var pairs []string
+	for i := range n {
+		pairs = append(pairs, fmt.Sprint(i), "v")
+	}
+	r.do(0, setMany(noTTL, pairs...))
+	s := r.state.maps[sessions.Name]
+
+	for round, p := range []command.Policy{command.LRU, command.NoEviction, command.S3FIFO, command.LRU} {
+		option := command.Option{Field: command.FieldPolicy, Value: uint64(p)}
+		r.do(0, command.AppendDeclare(nil, timeout, sessions, []command.Option{option}))
+		if !s.migration.isRunning() {
+			t.Fatalf("policy %d: one log entry has moved all %d entries", p, n)
+		}
+		var decisions command.Decisions
+		for _, i := range []int{round, n - 1 - round} {
+			_, version := s.peek([]byte(fmt.Sprint(i)))
+			decisions.Victims.Add(sessions.Name, fmt.Sprint(i), version)
+		}
+		decisions.Victims.Done()
+		decisions.Victims.Headroom = r.state.target
+		before := s.entries.Len()
+		r.apply(0, &decisions)
+		if evicted := before - s.entries.Len(); (evicted == 2) != (p != command.NoEviction) {
+			t.Errorf("policy %d: %d entries were evicted", p, evicted)
+		}
+		r.do(0, del(fmt.Sprint(10+round), fmt.Sprint(n-10-round)), set(fmt.Sprint("new", round), "v", noTTL),
+			set("20", zeros[:100*(round+1)], noTTL), set(fmt.Sprint(n-20), zeros[:100*(round+1)], noTTL))
+		if p == command.NoEviction {
+			continue
+		}
+		for range n / migrationStep {
+			r.do(0, barrier())
+		}
+		if got := int64(s.policy.Len()); got != s.entries.Len() || s.migration != (migration{}) {
+			t.Errorf("policy %d holds %d of %d entries, and the migration is %v", p, got, s.entries.Len(), s.migration)
+		}
+	}
+}
