@@ -2,6 +2,7 @@ package kv
 
 import (
 	"reflect"
+	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
@@ -15,7 +16,7 @@ import (
 type reader struct {
 	m *Map
 
-	callerCountsMisses, missesDoubtful bool // see UseForLoads
+	callerCountsMisses, missesDoubtful, missesAging bool // see UseForLoads
 
 	// The fields below are derived from m, which saves a hit several pointer dereferences.
 	table          *fsm.Table // nil if m is partitioned
@@ -23,10 +24,11 @@ type reader struct {
 	hits           *counter
 	pending        *invalidation.Set
 	pendingTags    *invalidation.Set
+	writeBacks     *atomic.Int64
 	kind           command.MapType
 	format         command.Format
 	renewThreshold int64
-	bounded        bool
+	guarantee      node.Guarantee
 	sharesValues   bool // decoded values are kept in the read table; raw ones need no decoding
 	mayBeBytes     bool // a value can be a []byte, which is never shared, because callers may modify it
 }
@@ -34,7 +36,8 @@ type reader struct {
 func newReader(m *Map) reader {
 	r := reader{m: m, node: m.Engine.node, hits: &m.Counters.Hits, pending: &m.Shared.pending,
 		pendingTags: m.Engine.invalidations.Tags(), kind: m.Target.Type, format: m.Target.Format,
-		renewThreshold: m.renewer.threshold, bounded: m.guarantee.Bounded,
+		writeBacks: &m.Shared.WriteBacks, renewThreshold: m.renewer.threshold,
+		guarantee:    m.guarantee,
 		sharesValues: !m.Schema.CopyOnRead && m.Schema.Plan.Encoding() != value.Raw,
 		mayBeBytes:   reflect.TypeFor[[]byte]().AssignableTo(m.Schema.ValueType)}
 	if m.local != nil {
@@ -43,8 +46,26 @@ func newReader(m *Map) reader {
 	return r
 }
 
-// isRestricted reports whether [Map.mayReadLocally] can be false for any key.
-func (r *reader) isRestricted() bool { return r.bounded || r.pending.IsActive() || !r.node.IsServing() }
+// forEntries returns the reader of GetEntry, which looks again after a miss. Its table is nil if no local read can
+// provide the map's consistency. If it has a bound, that covers [Map.hasContact], which saves reading the clock twice.
+func (r reader) forEntries() reader {
+	r.callerCountsMisses = true
+	if r.guarantee.Linearizable {
+		r.table = nil
+	}
+	if r.m.needsContact {
+		r.guarantee.Staleness = min(r.guarantee.Staleness, maxContactAge)
+	}
+	return r
+}
+
+// mayRead reports whether a local read may return the entry under key.
+func (r *reader) mayRead(key string) bool { return r.m.isWithin(r.guarantee) && !r.m.local.Hides(key) }
+
+// isRestricted reports whether [reader.mayRead] can be false for any key.
+func (r *reader) isRestricted() bool {
+	return r.guarantee.Bounded || r.pending.IsActive() || !r.node.IsServing()
+}
 
 // miss counts a miss, and returns false.
 func (r *reader) miss() bool {

@@ -136,11 +136,12 @@ func (s *Shard) SetValidation(e group.Entry, validation store.Validation) {
 	}
 }
 
-// UseForLoads makes the reader that of GetOrLoad. [Typed.Get] then misses the entries that may need a reload, and no
-// miss is counted, because a closer look may still find a value to return.
+// UseForLoads makes the reader that of GetOrLoad. [Typed.Get] then misses the entries that may need a reload or a
+// refresh. No miss is counted, because a closer look may still find a value to return.
 func (r *reader) UseForLoads() {
 	r.callerCountsMisses = true
 	r.missesDoubtful = r.m.Engine.checkIns != nil
+	r.missesAging = r.m.RefreshAfter != 0
 }
 
 // AwaitRemovals waits until the pending invalidations of keys, and of all tags, have been applied. It returns early if

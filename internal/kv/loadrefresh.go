@@ -6,11 +6,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/node"
-	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/store"
 )
@@ -44,13 +41,8 @@ func (s *RefreshSchedule) IsNearlyDue(e group.Entry) bool {
 	return s.node.Expired(earliest)
 }
 
-// mayBeDue is a cheap test for the entry under key in a local table. If it is false, so is IsDue.
-func (s *RefreshSchedule) mayBeDue(table *fsm.Table, kind command.MapType, key string) bool {
-	defer panics.Catch(s.node.Fail)
-	_, v := table.Lookup(kind, key)
-	if v == nil || !s.format.CanRead(v.Format()) {
-		return false
-	}
+// mayBeDue is a cheap test for a value in the local replica. If it is false, so is IsDue.
+func (s *RefreshSchedule) mayBeDue(v *store.Value) bool {
 	earliest, _ := s.dueBetween(v.Birth(), v.Expiry())
 	return s.node.Expired(earliest)
 }
@@ -66,10 +58,4 @@ func (s *RefreshSchedule) dueBetween(b store.Birth, expiry int64) (earliest, lat
 		latest = min(latest, expiry-max(expiry-max(birth, 0), 0)/10)
 	}
 	return min(earliest, latest), latest
-}
-
-// MayBeDue reports whether the local entry under key in a replicated map may be due for a refresh. It is a
-// cheap test that lets most reads skip [Typed.Peek] and [RefreshSchedule.IsDue].
-func (t *Typed[K, V]) MayBeDue(key K) bool {
-	return t.m.Refresh.mayBeDue(t.table, t.kind, t.keys.EncodeIn(new(value.KeyBuffer), key))
 }

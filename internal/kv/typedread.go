@@ -14,13 +14,16 @@ import (
 
 // This file implements the reads of a [Typed].
 
-// Get reads the local value under key in a replicated map into *v, which must be zero, in the five steps of
-// ARCHITECTURE.md. This is the hot path: for an entry in the read table, it takes no lock, and allocates nothing
-// unless it must decode or copy the value.
-func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
+// Get reads the local value under key in a replicated map into *v, which must be zero.
+func (t *Typed[K, V]) Get(key K, v *V) (hit bool) { return t.get(&t.reader, key, v, nil) }
+
+// get implements Get for one of t's readers, in the five steps of ARCHITECTURE.md. It also fills in meta, unless that
+// is nil. This is the hot path: for an entry in the read table, it takes no lock, and allocates nothing unless it must
+// decode or copy the value.
+func (t *Typed[K, V]) get(r *reader, key K, v *V, meta *Meta) (hit bool) {
 	defer func() {
 		if !hit { // skip the cost of recover on a hit
-			t.m.Engine.failOnPanic(recover())
+			r.m.Engine.failOnPanic(recover())
 		}
 	}()
 	k, isString := t.keys.AsString(key)
@@ -29,67 +32,76 @@ func (t *Typed[K, V]) Get(key K, v *V) (hit bool) {
 	}
 
 	// 1. Miss if an invalidation is pending, or the replica may be too stale.
-	if t.isRestricted() && !t.m.mayReadLocally(k) {
-		return t.miss()
+	if r.isRestricted() && !r.mayRead(k) {
+		return r.miss()
 	}
 
-	// 2. Look the key up.
+	// 2. Look the key up. A write-back that is running now may end at any time.
+	hadWriteBacks := r.writeBacks.Load() != 0
 	var found store.Found
-	if t.pendingTags.IsActive() {
-		found = t.m.local.findVisible(k)
+	if r.pendingTags.IsActive() {
+		found = r.m.local.findVisible(k)
 	} else {
-		found = t.table.Find(t.kind, k)
+		found = r.table.Find(r.kind, k)
 	}
 	if found.Value == nil {
-		return t.getWriteBack(k, v)
+		return t.getWriteBack(r, hadWriteBacks, k, v)
 	}
 
-	// 3. Check the expiry. An entry is due if it has expired, or needs a renewal. GetOrLoad also checks for doubt.
-	due := t.node.Expired(found.Expiry() - t.renewThreshold)
+	// 3. Check the expiry. An entry is due if it has expired, or needs a renewal. GetOrLoad also checks whether the
+	// entry may need a reload or a refresh.
+	due := r.node.Expired(found.Expiry() - r.renewThreshold)
 	if due {
-		found = t.recheckExpiry(found)
+		found = r.recheckExpiry(found)
 		if found.Value == nil {
-			return t.getWriteBack(k, v)
+			return t.getWriteBack(r, hadWriteBacks, k, v)
 		}
 	}
-	if t.missesDoubtful && t.mayNeedReload(found.Entry, found.Value) {
-		if t.format.CanRead(found.Value.Format()) { // the next step counts a foreign entry
+	if (r.missesDoubtful && r.mayNeedReload(found.Entry, found.Value)) ||
+		(r.missesAging && r.m.Refresh.mayBeDue(found.Value)) {
+		if r.format.CanRead(found.Value.Format()) { // the next step counts a foreign entry
 			return false
 		}
 	}
 
 	// 4. Take the value that another reader has decoded, or decode it.
-	if shared, ok := t.sharedValue(found).(*decodedAs[V]); ok {
+	if shared, ok := r.sharedValue(found).(*decodedAs[V]); ok {
 		*v = shared.value
-	} else if err := t.decodeAndShare(t.table, found, v); err != nil {
-		t.m.Checker.warnUnreadable(err)
-		return t.getWriteBack(k, v)
+	} else if err := t.decodeAndShare(r.table, found, v); err != nil {
+		if meta == nil { // GetEntry returns the error instead
+			r.m.Checker.warnUnreadable(err)
+		}
+		return t.getWriteBack(r, hadWriteBacks, k, v)
+	}
+	if meta != nil {
+		*meta = r.m.Meta(found.Value.Version(), found.Value.Expiry())
 	}
 
 	// 5. Record the read.
 	if due {
-		t.m.renewer.renewLocal(t.m.local, found.Entry, found.Value)
+		r.m.renewer.renewLocal(r.m.local, found.Entry, found.Value)
 	}
-	t.table.MarkRead(found.Entry)
-	t.hits.add()
+	r.table.MarkRead(found.Entry)
+	r.hits.add()
 	return true
 }
 
 // getWriteBack completes a [Typed.Get] that has found no readable entry, with a value that this node has just loaded.
-func (t *Typed[K, V]) getWriteBack(key string, v *V) bool {
-	if t.callerCountsMisses || !t.m.Shared.observed.Load() {
-		return t.miss()
+// If no write-back was running before the lookup, the replica had all values that GetOrLoad had returned.
+func (t *Typed[K, V]) getWriteBack(r *reader, hadWriteBacks bool, key string, v *V) bool {
+	if r.callerCountsMisses || !hadWriteBacks {
+		return r.miss()
 	}
-	format, data, found := t.m.findWriteBack(key)
+	format, data, found := r.m.findWriteBack(key)
 	if !found {
-		return t.miss()
+		return r.miss()
 	}
 	decoded, err := t.decodeFormat(format, data)
 	if err != nil {
-		return t.miss()
+		return r.miss()
 	}
 	*v = decoded
-	t.hits.add()
+	r.hits.add()
 	return true
 }
 
@@ -148,25 +160,37 @@ func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h
 	return v, h, err
 }
 
-// GetEntry is Read with the application's context. A local hit does not pay for [guard.Context].
-func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions) (V, Hit, error) {
+// GetEntry is Read with the application's context. It fills in *v, which must be zero, and *meta. A local hit does not
+// pay for [guard.Context], and in a replicated map, it is normally a [Typed.Get].
+func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions, v *V, meta *Meta) (err error) {
+	isPlain := !opts.Explicit && opts.Err == nil && guard.IsActive(ctx)
+	r := &t.entryReader
+	if isPlain && r.table != nil && t.m.Engine.Err() == nil {
+		hasContact := !t.m.needsContact || r.guarantee.Bounded || t.m.hasContact()
+		hit := hasContact && t.get(r, key, v, meta)
+		if hit {
+			return nil
+		}
+	}
 	if opts.Err == nil {
 		opts.Err = t.m.awaitContact(ctx, &opts)
 	}
-	if opts.Explicit || opts.Err != nil || !guard.IsActive(ctx) {
-		return t.Read(guard.Context(ctx), key, opts)
+	var h Hit
+	if isPlain && t.table == nil && opts.Err == nil {
+		h = t.Peek(key)
 	}
-	h := t.Peek(key)
-	if !h.Found() || !t.format.CanRead(h.Format) { // a write-back may replace a foreign entry
-		return t.Read(guard.Context(ctx), key, opts)
+	if h.Found() && t.format.CanRead(h.Format) {
+		*v, err = t.DecodeHit(context.Background(), &h)
+	} else {
+		*v, h, err = t.Read(guard.Context(ctx), key, opts)
 	}
-	v, err := t.DecodeHit(context.Background(), &h)
-	return v, h, err
+	*meta = t.m.Meta(h.Version, h.Expiry)
+	return err
 }
 
 // Find is like GetEntry, but returns ErrNotFound for a foreign entry.
-func (t *Typed[K, V]) Find(ctx context.Context, key K) (V, error) {
-	v, _, err := t.GetEntry(ctx, key, ReadOptions{})
+func (t *Typed[K, V]) Find(ctx context.Context, key K) (v V, err error) {
+	err = t.GetEntry(ctx, key, ReadOptions{}, &v, new(Meta))
 	if _, foreign := err.(schemaError); foreign {
 		err = errs.ErrNotFound
 	}

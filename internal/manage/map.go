@@ -121,7 +121,7 @@ func (m *Map) newEntry(key string, stored []byte, e *group.Entry) Entry {
 			text = converted
 		}
 	}
-	meta := m.kv.Meta(e)
+	meta := m.kv.Meta(e.Version, e.Expiry)
 	return Entry{Key: key, JSON: text, Stored: stored, Raw: encoding == value.Raw, Version: meta.Version,
 		ExpiresAt: meta.ExpiresAt}
 }
