@@ -64,6 +64,7 @@ func (h *Host) Open(name string, _ *struct{}) error {
 // prepare sets the source of the keys, and records the heap that does not belong to the cache.
 func (h *Host) prepare(next func() int) error {
 	h.next = next
+	process.HoldServiceHeap()
 	usage, err := usageAfterGC()
 	h.baseline = usage.Heap
 	return err

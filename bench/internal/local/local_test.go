@@ -10,6 +10,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/bench/internal/load"
+	"github.com/inelpandzic/imdgo/bench/internal/process"
 )
 
 func TestEveryCacheIsReadAndFilled(t *testing.T) {
@@ -141,6 +142,29 @@ func TestFullImdgoHasOttersHeap(t *testing.T) {
 	}
 	if ratio := float64(heaps["imdgo"]) / float64(heaps["otter"]); ratio < 0.9 || ratio > 1.1 {
 		t.Errorf("live heaps = %v, want them within 10%% of each other", heaps)
+	}
+}
+
+// Without the heap of a service, a small cache would be charged a collection for every few megabytes of garbage.
+func TestSmallCacheRunsBesideTheHeapOfAService(t *testing.T) {
+	h := new(Host)
+	if err := h.OpenProducts(ProductArgs{Kind: "otter", Products: 1000, Call: Set}, nil); err != nil {
+		t.Fatal(err)
+	}
+	var r Reads
+	err := h.Reads(ReadsArgs{Procs: 1, For: time.Millisecond}, &r)
+	if err := errors.Join(err, h.Close()); err != nil {
+		t.Fatal(err)
+	}
+	usage, err := usageAfterGC()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if usage.Heap < process.ServiceHeapBytes {
+		t.Errorf("the process keeps %d bytes alive, want at least %d", usage.Heap, process.ServiceHeapBytes)
+	}
+	if r.Heap > process.ServiceHeapBytes/2 {
+		t.Errorf("the cache is said to take %d bytes, which include the heap of the service", r.Heap)
 	}
 }
 

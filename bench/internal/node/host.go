@@ -32,6 +32,7 @@ type Host struct {
 type OpenArgs struct {
 	System     string
 	NodeConfig system.NodeConfig
+	HoldsHeap  bool // see [process.HoldServiceHeap]
 }
 
 // readyTimeout is how long a cluster may take to become ready.
@@ -42,6 +43,9 @@ func (h *Host) Open(args OpenArgs, _ *struct{}) error {
 	s, ok := system.Find(args.System)
 	if !ok {
 		return fmt.Errorf("unknown system %q", args.System)
+	}
+	if args.HoldsHeap {
+		process.HoldServiceHeap()
 	}
 	h.dir = args.NodeConfig.Dir
 	if err := os.MkdirAll(h.dir, 0o700); err != nil {

@@ -38,7 +38,7 @@ type Measurement struct {
 // Measure runs m on new processes. Each instance is a child that runs this program in the same environment, where it
 // must serve a [Host]. The database and the clients run in this process.
 func Measure(ctx context.Context, m Measurement) (r Result, err error) {
-	var d deployment
+	d := deployment{holdsHeap: true}
 	defer func() { err = errors.Join(err, d.stop()) }()
 	g, err := d.start(ctx, m, newTraffic(m.Workload, m.Seed))
 	if err != nil {
@@ -77,6 +77,7 @@ func (w Workload) newAddr() (listenAddr, dialAddr string, err error) {
 
 // A deployment holds the database and the processes of a service.
 type deployment struct {
+	holdsHeap bool // each instance has the live heap of a service
 	database  *http.Server
 	args      ServeArgs // without the addresses of one instance
 	bindAddrs []string  // by instance
@@ -112,7 +113,7 @@ func (d *deployment) startServers(ctx context.Context, w Workload, kind Kind, db
 	if err != nil {
 		return err
 	}
-	d.args = ServeArgs{Cache: kind.Name, TTL: w.TTL, DatabaseAddr: dialAddr}
+	d.args = ServeArgs{Cache: kind.Name, TTL: w.TTL, DatabaseAddr: dialAddr, HoldsHeap: d.holdsHeap}
 	d.database, _, err = serve(db, listenAddr)
 	if err != nil || !kind.NeedsRedis {
 		return err

@@ -43,8 +43,8 @@ func (r *Run) loadStages() (stages []stage) {
 			continue
 		}
 		run := func(ctx context.Context, c *cluster, round int) error { return r.loadAll(ctx, c, cases, round) }
-		stages = append(stages, stage{string(l.op), l.title, r.options.Rounds,
-			r.eachSystem(workload{name: string(l.op), supports: isClustered, run: run})})
+		w := workload{name: string(l.op), supports: isClustered, topology: topology{holdsHeap: true}, run: run}
+		stages = append(stages, stage{w.name, l.title, r.options.Rounds, r.eachSystem(w)})
 	}
 	return stages
 }
