@@ -95,20 +95,31 @@ func TestDocumentAnchors(t *testing.T) {
 	}
 }
 
-// anchorsOf returns the anchors that GitHub derives from the headings of a document.
+// anchorsOf returns the anchors of a document's headings.
 func anchorsOf(t *testing.T, file string) map[string]bool {
+	anchors := make(map[string]bool)
+	for line := range strings.Lines(readText(t, file)) {
+		if strings.HasPrefix(line, "#") {
+			anchors[anchorOf(line)] = true
+		}
+	}
+	return anchors
+}
+
+var punctuationPattern = regexp.MustCompile(`[^\pL\pN _-]`)
+
+// anchorOf returns the anchor that GitHub derives from a heading.
+func anchorOf(heading string) string {
+	words := strings.TrimSpace(punctuationPattern.ReplaceAllString(heading, ""))
+	return strings.ReplaceAll(strings.ToLower(words), " ", "-")
+}
+
+func readText(t *testing.T, file string) string {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Error(err)
 	}
-	anchors, punctuation := make(map[string]bool), regexp.MustCompile(`[^\pL\pN _-]`)
-	for line := range strings.Lines(string(text)) {
-		if strings.HasPrefix(line, "#") {
-			heading := strings.TrimSpace(punctuation.ReplaceAllString(line, ""))
-			anchors[strings.ReplaceAll(strings.ToLower(heading), " ", "-")] = true
-		}
-	}
-	return anchors
+	return string(text)
 }
 
 // readSource returns the contents of a Go file, or of all Go files in a directory.
@@ -119,11 +130,7 @@ func readSource(t *testing.T, name string) string {
 	}
 	var text strings.Builder
 	for _, file := range files {
-		b, err := os.ReadFile(file)
-		if err != nil {
-			t.Error(err)
-		}
-		text.Write(b)
+		text.WriteString(readText(t, file))
 	}
 	return text.String()
 }

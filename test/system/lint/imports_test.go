@@ -99,9 +99,9 @@ func isTestOnly(importPath string) bool {
 }
 
 // testHelpers are the packages that only tests import.
-var testHelpers = []string{"imdgotest", "internal/testutil/golden", "internal/testutil/quotes",
-	"internal/testutil/rpctest", "internal/testutil/testnet", "internal/testutil/testpostgres",
-	"internal/testutil/testproxy", "internal/testutil/testtier", "internal/testutil/transcript"}
+var testHelpers = []string{"imdgotest", "internal/testutil/golden", "internal/testutil/rpctest",
+	"internal/testutil/testnet", "internal/testutil/testpostgres", "internal/testutil/testproxy",
+	"internal/testutil/testtier", "internal/testutil/transcript"}
 
 // TestProgramsContainNoTestPackages checks that only test helpers import test packages. Programs that use
 // imdgo still link package testing, because hashicorp/raft imports it, but no other dependency may.

@@ -16,11 +16,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// The guide explains what users act on, and the design note the remaining metrics and events.
-const (
-	monitoringGuide = root + "/docs/monitoring.md"
-	telemetryNote   = root + "/docs/design/telemetry.md"
-)
+const monitoringGuide = root + "/docs/monitoring.md"
 
 // librarySource returns the code of the library, without its tests.
 func librarySource(t *testing.T) string {
@@ -53,16 +49,15 @@ func TestEveryLogRecordIsAnEvent(t *testing.T) {
 // TestDocumentedEventsExist checks that the monitoring reference lists no event that was renamed or removed.
 func TestDocumentedEventsExist(t *testing.T) {
 	code := librarySource(t)
-	for _, page := range []string{monitoringGuide, telemetryNote} {
-		_, section, _ := strings.Cut(readText(t, page), "\n## Events\n")
-		names := submatches(regexp.MustCompile("`([a-z]+_[a-z_]+)`"), section)
-		if len(names) == 0 {
-			t.Errorf("%s lists no events", page)
-		}
-		for _, name := range names {
-			if !strings.Contains(code, strconv.Quote(name)) {
-				t.Errorf("%s lists the event %s, which does not exist", page, name)
-			}
+	_, section, _ := strings.Cut(readText(t, monitoringGuide), "\n## Events\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	names := submatches(regexp.MustCompile("`([a-z]+_[a-z_]+)`"), section)
+	if len(names) == 0 {
+		t.Error("docs/monitoring.md lists no events")
+	}
+	for _, name := range names {
+		if !strings.Contains(code, strconv.Quote(name)) {
+			t.Errorf("docs/monitoring.md lists the event %s, which does not exist", name)
 		}
 	}
 }
@@ -156,7 +151,7 @@ func TestEveryMetricIsExplained(t *testing.T) {
 		exist[strings.TrimPrefix(m.Name, "imdgo_")] = true
 	}
 	explained := regexp.MustCompile("(?m)^\\| `([a-z0-9_]+)` \\((?:gauge|counter|histogram)\\)").FindAllStringSubmatch(
-		readText(t, monitoringGuide)+readText(t, telemetryNote), -1)
+		readText(t, monitoringGuide), -1)
 	for _, m := range explained {
 		if !exist[m[1]] {
 			t.Errorf("the metric %s is explained twice, or does not exist", m[1])
@@ -164,6 +159,6 @@ func TestEveryMetricIsExplained(t *testing.T) {
 		delete(exist, m[1])
 	}
 	for name := range exist {
-		t.Errorf("neither %s nor %s explains the metric %s", monitoringGuide, telemetryNote, name)
+		t.Errorf("docs/monitoring.md does not explain the metric %s", name)
 	}
 }

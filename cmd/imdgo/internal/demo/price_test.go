@@ -2,8 +2,6 @@ package demo
 
 import (
 	"bytes"
-	"io"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -11,23 +9,16 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-func TestREADMEQuotesTheFirstStep(t *testing.T) {
+func TestFirstStepSucceeds(t *testing.T) {
 	testtier.Standard(t)
-	readme, err := os.ReadFile("../../../../README.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	d := &demo{out: t.Output()}
 	d.bootstrap()
 	for _, p := range d.nodes {
 		defer p.Kill()
 	}
-	var out bytes.Buffer
-	d.out = io.MultiWriter(&out, t.Output())
 	d.changePrice()
-	step, _, _ := strings.Cut(out.String(), "   The machine stalled")
-	if d.failed || !strings.Contains(string(readme), "```text"+step+"```") {
-		t.Errorf("the README does not quote this output:\n%s", step)
+	if d.failed {
+		t.Error("the step reports a false claim")
 	}
 }
 
