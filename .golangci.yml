@@ -55,116 +55,56 @@ linters:
     staticcheck:
       checks: [all, -QF*] # QF checks are editor refactorings, not findings
 
-    # The layers of ARCHITECTURE.md, from the top. Each rule denies the packages of one layer to the whole engine,
-    # except for the directories of higher layers, which follow the "!". A new package therefore starts as a leaf.
+    # Go's ban on import cycles keeps most packages in their order. These rules add what it cannot see.
     depguard:
       rules:
-        top:
+        # These start goroutines that package panics does not guard, or link package testing.
+        helpers:
           deny:
-            - pkg: github.com/inelpandzic/imdgo/admin
-            - pkg: github.com/inelpandzic/imdgo/contrib
-            - pkg: github.com/inelpandzic/imdgo/imdgotest
             - pkg: github.com/inelpandzic/imdgo/internal/subprocess
             - pkg: github.com/inelpandzic/imdgo/internal/testutil
+        # The stores use only the public API, as a user's own would.
         stores:
           files: ["${config-path}/contrib/{cachestore,sessionstore}/*"]
           allow: [$gostd, github.com/inelpandzic/imdgo$]
-        root:
-          files: [&engine "${config-path}/{eviction,forward,fsm,internal,monitor,snapshot}/**"]
+
+        # The layers of ARCHITECTURE.md, from the top. Each rule denies one layer, with its subpackages, to all layers
+        # below it. A new directory therefore starts in the lowest.
+        maps:
+          files:
+            - &engine "${config-path}/{eviction,forward,fsm,internal,monitor,snapshot}/**"
+            - &maps "!${config-path}/internal/{config,kv,loader,manage,relay,status}/**"
           deny:
-            - pkg: github.com/inelpandzic/imdgo$
+            - pkg: github.com/inelpandzic/imdgo/internal/config
+            - pkg: github.com/inelpandzic/imdgo/internal/kv
+            - pkg: github.com/inelpandzic/imdgo/internal/loader
             - pkg: github.com/inelpandzic/imdgo/internal/manage
-
-        # Maps, and what operators see of them.
-        status:
-          files: [*engine, "!**/manage/*"]
-          deny: [pkg: github.com/inelpandzic/imdgo/internal/status$]
-        sampler:
-          files: [*engine, "!**/{manage,status}/*"]
-          deny: [pkg: github.com/inelpandzic/imdgo/internal/status/sampler]
-        loader:
-          files: [*engine, "!**/{manage,status}/*"]
-          deny: [pkg: github.com/inelpandzic/imdgo/internal/loader$]
-        kv:
-          files: [*engine, "!**/{manage,status,loader}/*"]
-          deny: [pkg: github.com/inelpandzic/imdgo/internal/kv$]
-        kv-parts:
-          files: [*engine, "!**/{manage,status,loader,kv}/*"]
-          deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/kv/checkin
-            - pkg: github.com/inelpandzic/imdgo/internal/kv/invalidation
-            - pkg: github.com/inelpandzic/imdgo/internal/kv/local
-            - pkg: github.com/inelpandzic/imdgo/internal/kv/registry
             - pkg: github.com/inelpandzic/imdgo/internal/relay
-        config:
-          files: [*engine, "!**/{manage,status,loader,kv}/*"]
-          deny: [pkg: github.com/inelpandzic/imdgo/internal/config$]
-
-        # The cluster.
-        node:
-          files: [*engine, &maps "!**/{manage,status,sampler,catalog,loader,kv,local,config}/*"]
-          deny: [pkg: github.com/inelpandzic/imdgo/internal/node]
-        partition:
-          files: [*engine, *maps, "!**/node/*"]
+            - pkg: github.com/inelpandzic/imdgo/internal/status
+        cluster:
+          files:
+            - *engine
+            - *maps
+            - &cluster "!${config-path}/internal/{confirm,lease,membership,node,partition}/**"
           deny:
             - pkg: github.com/inelpandzic/imdgo/internal/confirm
-            - pkg: github.com/inelpandzic/imdgo/internal/partition
-        membership:
-          files: [*engine, *maps, "!**/{node,partition}/*"]
-          deny: [pkg: github.com/inelpandzic/imdgo/internal/membership$]
-        membership-parts:
-          files: [*engine, *maps, "!**/{node,partition,membership}/*"]
-          deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/membership/lifecycle
-            - pkg: github.com/inelpandzic/imdgo/internal/membership/failover
-            - pkg: github.com/inelpandzic/imdgo/internal/membership/operator
-            - pkg: github.com/inelpandzic/imdgo/internal/membership/budget
-            - pkg: github.com/inelpandzic/imdgo/internal/membership/clocksync
-            - pkg: github.com/inelpandzic/imdgo/internal/membership/upgrade
-        health-and-lease:
-          files: [*engine, *maps, "!**/{node,partition,membership,confirm}/*", "!**/membership/upgrade/*"]
-          deny:
             - pkg: github.com/inelpandzic/imdgo/internal/lease
-            - pkg: github.com/inelpandzic/imdgo/internal/membership/health
-
-        # One Raft group.
+            - pkg: github.com/inelpandzic/imdgo/internal/membership
+            - pkg: github.com/inelpandzic/imdgo/internal/node
+            - pkg: github.com/inelpandzic/imdgo/internal/partition
         group:
-          files: [*engine, *maps, &cluster "!**/{node,partition,membership,health,lease,confirm,lifecycle,failover,operator,budget,clocksync,upgrade,registry,invalidation,checkin}/*"]
+          files:
+            - *engine
+            - *maps
+            - *cluster
+            - "!${config-path}/{eviction,forward,fsm,snapshot}/**"
+            - "!${config-path}/internal/{memory,placement,raft,store}/**"
           deny:
-            - pkg: github.com/inelpandzic/imdgo/internal/raft/group
-            - pkg: github.com/inelpandzic/imdgo/monitor
-        replication:
-          files: [*engine, *maps, *cluster, "!**/{group,monitor}/*"]
-          deny:
+            - pkg: github.com/inelpandzic/imdgo/eviction
             - pkg: github.com/inelpandzic/imdgo/forward
-            - pkg: github.com/inelpandzic/imdgo/internal/kv/watch
-            - pkg: github.com/inelpandzic/imdgo/internal/raft/proposer
-            - pkg: github.com/inelpandzic/imdgo/internal/raft/raftrpc
-        state:
-          files: [*engine, *maps, *cluster, &raft "!**/{group,monitor,forward,watch,proposer,raftrpc}/*"]
-          deny:
             - pkg: github.com/inelpandzic/imdgo/fsm
-            - pkg: github.com/inelpandzic/imdgo/internal/raft/datadir
-            - pkg: github.com/inelpandzic/imdgo/internal/transport/rpc
-        storage:
-          files: [*engine, *maps, *cluster, *raft, "!**/fsm/*"]
-          deny:
+            - pkg: github.com/inelpandzic/imdgo/snapshot
             - pkg: github.com/inelpandzic/imdgo/internal/memory
+            - pkg: github.com/inelpandzic/imdgo/internal/placement
+            - pkg: github.com/inelpandzic/imdgo/internal/raft
             - pkg: github.com/inelpandzic/imdgo/internal/store
-
-        # All other packages are leaves. They import only errs, wait and the base, which imports no other package here.
-        leaves:
-          files: [*engine, *maps, *cluster, *raft, "!**/{fsm,memory,store,datadir,rpc,discovery,quorum,placement,relay}/*"]
-          list-mode: lax
-          deny: [pkg: github.com/inelpandzic/imdgo]
-          allow:
-            - github.com/inelpandzic/imdgo/internal/encoding/codec
-            - github.com/inelpandzic/imdgo/internal/encoding/protocol
-            - github.com/inelpandzic/imdgo/internal/errs
-            - github.com/inelpandzic/imdgo/internal/failpoint
-            - github.com/inelpandzic/imdgo/internal/guard
-            - github.com/inelpandzic/imdgo/internal/panics
-            - github.com/inelpandzic/imdgo/internal/wait
-        base:
-          files: ["${config-path}/internal/{encoding/codec,encoding/protocol,failpoint,guard,panics}/*"]
-          deny: [pkg: github.com/inelpandzic/imdgo]
