@@ -35,10 +35,11 @@ func TestSoak(t *testing.T) {
 			s.runRound()
 			now := processUsage{footprint.Heap(), runtime.NumGoroutine()}
 			t.Logf("round %d: %d requests, %+v", round, s.requests, now)
+			// Excuse: after the warm-up, the heap may grow by a tenth, and the goroutines by ten. Harness: imdgotest
+			// itself keeps about a kilobyte per address, and idle workers come and go.
 			if round <= warmUp {
 				warm = processUsage{max(warm.heap, now.heap), max(warm.goroutines, now.goroutines)}
 			} else if now.heap > warm.heap*110/100 || now.goroutines > warm.goroutines+10 {
-				// imdgotest itself keeps about a kilobyte per address, and idle workers come and go.
 				t.Fatalf("the process has grown from %+v to %+v", warm, now)
 			}
 		}
@@ -87,6 +88,7 @@ func (s *soak) openMaps(n *imdgotest.Node) {
 
 func (s *soak) runRound() {
 	first := s.requests
+	// Excuse: no call overlaps an event, or the 10 s after it. Harness: the searches of the chaos harness cover those.
 	for _, event := range []func(){
 		func() { s.replace(s.Stop) },
 		func() {

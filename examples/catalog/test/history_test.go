@@ -61,12 +61,18 @@ func (h history) dueAt(update call, faults []span) time.Time {
 	latest := update.end.Add(stalenessBound)
 	due := update.end
 	for _, fault := range faults {
+		// Excuse: some request took a second, and no probe has succeeded since, so a slow member may be skipped; see
+		// docs/limits.md#invalidations. The writer's own process gets no excuse, and no update gets one for over a
+		// minute.
 		if update.start.Before(fault.end) && update.end.After(fault.start) && fault.end.After(due) {
 			due = fault.end
 		}
 	}
 	killedAt, wasKilled := h.killed[update.process]
 	mayHaveBeenPending := due.After(update.end) && wasKilled && killedAt.Before(due)
+	// Excuse: the update failed because its process was killed, or that process was killed before the fault ended. Its
+	// invalidation may have died with the process, so it is due after a minute; see docs/guarantees.md#staleness and
+	// docs/limits.md#invalidations.
 	if update.failed || mayHaveBeenPending || due.After(latest) {
 		return latest
 	}

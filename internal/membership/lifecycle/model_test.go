@@ -323,7 +323,7 @@ func (w *world) noteVoters(l *node) {
 	})
 }
 
-// The next three functions hold the only excuses for a lost write. docs/design/failures.md states each of them.
+// The next three functions hold the only excuses for a lost write.
 
 // noteCrash excuses the loss of all writes once a majority of the voters has lost its data, or if a node stops during
 // its recovery.
@@ -331,6 +331,8 @@ func (w *world) noteCrash(n *node) {
 	w.intact = slices.DeleteFunc(slices.Clone(w.intact), func(id transport.NodeID) bool {
 		return id.Name() == n.ID.Name()
 	})
+	// Excuse: a majority of the last committed voters crashed, or a node stopped during its recovery; see
+	// docs/failures.md#voters-that-count-as-crashed.
 	if w.voters-len(w.intact) >= quorum.Majority(w.voters) || n.ID == w.authoritative {
 		w.acknowledged = 0
 	}
@@ -338,6 +340,8 @@ func (w *world) noteCrash(n *node) {
 
 // noteBootstrap excuses it if half of the voters have lost their data, and the bootstrapper reaches no survivor.
 func (w *world) noteBootstrap(n *node) {
+	// Excuse: half of the voters crashed, and no survivor was reachable; see
+	// docs/failures.md#voters-that-count-as-crashed.
 	if 2*len(w.intact) <= w.voters && w.countMissed(n) == len(w.intact) {
 		w.acknowledged = 0
 	}
@@ -350,13 +354,19 @@ func (w *world) noteRestart(n *node, reason error) {
 	_, abandons := reason.(LossError)
 	waited := w.now.Sub(n.machine.leaderlessSince)
 	for _, id := range w.intact {
+		// Excuse: an initial voter counts as crashed if it has yet to start; see
+		// docs/failures.md#voters-that-count-as-crashed.
 		if voter := w.node(id.Name()); abandons && voter.ID != id && waited >= 10*time.Second {
 			w.noteCrash(voter)
 		}
 	}
 	switch {
+	// Excuse: half of the voters crashed, and a survivor was unreachable for 30 s; see
+	// docs/failures.md#voters-that-count-as-crashed.
 	case abandons && waited >= 30*time.Second && 2*len(w.intact) <= w.voters && w.countMissed(n) > 0:
 		w.acknowledged = 0
+	// Excuse: an initial voter without entries counts as crashed if it restarts after its bootstrapper has ended or
+	// fallen silent; see docs/failures.md#voters-that-count-as-crashed.
 	case n.log.last.Index == 0 && slices.Contains(w.intact, n.ID) && w.hasLostBootstrapper(n):
 		w.noteCrash(n)
 	}

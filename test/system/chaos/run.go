@@ -50,6 +50,8 @@ func newPlan(seed uint64, workloads []string) plan {
 	p.DiskLatency = time.Duration(r.Int64N(int64(4 * time.Millisecond)))
 	p.Jumps = r.IntN(8) == 0
 	p.chooseWorkloads(r, workloads)
+	// Excuse: no run limits the bandwidth of workloads that would fill it. Harness: their own writes would delay their
+	// calls.
 	if !slices.ContainsFunc(p.Workloads, needsFastLinks) && r.IntN(2) == 0 {
 		p.Bandwidth = 2 << 20 << r.IntN(2)
 	}
@@ -113,6 +115,8 @@ func (p plan) capabilities() (caps faults.Capability) {
 	if p.Seed >= firstWatchedOutage && slices.Equal(p.Workloads, []string{"watches"}) {
 		caps |= faults.Watchers
 	}
+	// Excuse: no run checks expiry times behind links that are slow for seconds. Replication lag delays expiry; see
+	// docs/limits.md#expiry.
 	if slices.Contains(p.Workloads, "locks") || slices.Contains(p.Workloads, "idle") {
 		return caps
 	}
@@ -227,6 +231,8 @@ func runPlan(c faults.Cluster, p plan, inProcess bool) (r report, check func(*re
 
 // awaitReady waits until all nodes are ready.
 func awaitReady(c faults.Cluster) *workload.Violation {
+	// Excuse: the cluster may take a minute to heal; see docs/guarantees.md#failures. Replicas, watchers and pending
+	// invalidations then get 30 s to converge, and the other nodes a second to apply the last removal.
 	deadline := time.Now().Add(maxRecovery)
 	for _, n := range c.Names() {
 		switch a, ok := c.Do(n, &call.Call{Kind: call.Ready, Timeout: time.Until(deadline)}); {

@@ -229,6 +229,8 @@ func (c *cluster) load() (stop func()) {
 				process := n.serving.Load()
 				err := c.write(n)
 				isRestarting := process == nil || n.serving.Load() != process
+				// Excuse: a write may fail while its own node is being stopped, or is not ready yet. A service waits
+				// for WaitReady; see docs/operating.md#rolling-restart.
 				if err != nil && !isRestarting {
 					c.t.Error(err)
 				}
@@ -257,6 +259,7 @@ func (c *cluster) eventually(f func() error) {
 func (c *cluster) compare(n *node) (diverged error) {
 	c.t.Helper()
 	c.eventually(func() error {
+		// Excuse: Verify may fail for a minute while replicas are moving, unless it finds a difference.
 		err := n.call("Verify", true)
 		if is(err, imdgo.ErrDiverged) {
 			diverged, err = err, nil

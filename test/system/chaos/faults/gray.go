@@ -41,6 +41,8 @@ func grayFailure(degrade func(in *Injector, node string) (repair func())) func(*
 		}
 		in.hadGrayFailure = true
 		defer degrade(in, node)()
+		// Excuse: a key may be unavailable for maxOutage; see docs/partitioned-maps.md#guarantees. Harness: in a real
+		// run, that time counts only while the healthy nodes get CPU time.
 		if o := in.longestOutage(in.others(node), grayDuration); o.length > maxOutage {
 			in.fail("a key of a partitioned map was unavailable on %s for %.1f s, although only %s had a fault: %s",
 				o.node, o.length.Seconds(), node, o.reason)

@@ -263,6 +263,8 @@ func (in *Injector) shutDown(node string, end func(node string) error, duringFau
 // invalidations, its replicas or its membership for all of WithTimeout. The error may have crossed processes as text.
 func mayTimeOut(err error, took time.Duration, duringFault bool) bool {
 	isTimeout := strings.Contains(err.Error(), context.DeadlineExceeded.Error())
+	// Excuse: Close and Leave may time out during another fault that is not a wrong clock, because invalidations or
+	// sole replicas are stuck; see docs/limits.md#invalidations and docs/partitioned-maps.md#guarantees.
 	return isTimeout && took >= workload.CacheTimeout && duringFault
 }
 
@@ -274,6 +276,8 @@ func (in *Injector) killAll() {
 
 // takeDownAll stops all nodes with the given function. The repair restarts them.
 func (in *Injector) takeDownAll(stop func()) (func(), bool) {
+	// Excuse: no run has both wrong clocks and a restart of all nodes. Wall clocks measure the downtime; see
+	// docs/limits.md#expiry.
 	if in.skewedClocks || slices.ContainsFunc(in.cluster.Names(), func(n string) bool { return in.down[n] }) {
 		return nil, false
 	}
@@ -294,6 +298,8 @@ func (in *Injector) takeDownAll(stop func()) (func(), bool) {
 // a node is still recovering from an earlier fault.
 func (in *Injector) tryMarkRecovering(node string) bool {
 	in.checkRecovery()
+	// Excuse: two nodes never lose their memory together, except in the workload restarts and in histories. The cluster
+	// may then restart empty; see docs/guarantees.md#failures.
 	if in.recoveringNode != "" {
 		return false
 	}
@@ -305,6 +311,8 @@ func (in *Injector) tryMarkRecovering(node string) bool {
 // cluster would keep a member that never returns.
 func (in *Injector) removeExtraNode() {
 	for in.recoveringNode == extraNode {
+		// Excuse: Leave may also time out on this node within a minute of a fault that may lose a partition; see
+		// docs/partitioned-maps.md#guarantees.
 		mayBeHealing := time.Since(in.lastDisruption) < maxHealingTime
 		timedOut := in.shutDown(extraNode, in.cluster.Leave, mayBeHealing)
 		if timedOut {

@@ -61,7 +61,7 @@ func (in *Injector) transferToLaggingVoter() (func(), bool) {
 	}
 	in.hadLaggingTransfer = true
 	caughtUp := time.After(lagDuration)
-	// Skip the latency check in real time, where a busy machine can delay a write as much as a bug does.
+	// Excuse: real runs skip the check of the latency. Harness: a busy machine can delay a write as much as a bug does.
 	checkLatency := in.timeWrite(leader) < maxHealthyLatency && !in.cluster.Can(RealTime)
 	var request sync.WaitGroup
 	request.Go(func() { in.transfer(leader, voter) })

@@ -31,6 +31,8 @@ func (in *Injector) AwaitRemoval() {
 	if !in.extraDead {
 		return
 	}
+	// Excuse: a dead member may be listed for 2 s after WithDeadMemberTimeout, and for 30 s in all in a real run.
+	// Harness: it polls the leader's Members.
 	limit := maxRemovalTime
 	if in.cluster.Can(RealTime) { // a busy machine can cause elections, which restart the timeout
 		limit = 10 * DeadTimeout
@@ -71,6 +73,8 @@ func (in *Injector) listsMinorityOfSeeds(node string) bool {
 // That happens when it also removes an unreachable voter. Behind the next network partition, the removed seeds would
 // bootstrap a second cluster, which only histories can judge.
 func (in *Injector) awaitRemovedSeeds() {
+	// Excuse: no new fault starts while the removed seeds rejoin, except in histories. They could form a second
+	// cluster; see docs/failures.md#split-brain.
 	if !in.majorityRemoved {
 		return
 	}
@@ -144,7 +148,9 @@ func (in *Injector) recoverOne() (func(), bool) {
 	}
 	before := in.entries(n)
 	a, _ := in.cluster.Do(n, &call.Call{Kind: call.Recover, Timeout: 10 * time.Second})
-	if a.Outcome != call.Done && !strings.Contains(a.Error, "which is a majority") { // it may have been the only voter
+	// Excuse: the node may form a quorum by itself, and Recover needs a lost quorum; see
+	// docs/operating.md#recover-from-a-lost-quorum.
+	if a.Outcome != call.Done && !strings.Contains(a.Error, "which is a majority") {
 		in.fail("%s could not recover: %s", n, a.Error)
 	}
 	after := in.entries(n)
@@ -171,6 +177,8 @@ func (in *Injector) recoverOne() (func(), bool) {
 // the node would hold no entries to recover from.
 func (in *Injector) anyReady() (node string, ok bool) {
 	in.checkRecovery()
+	// Excuse: bursts, slow nodes, leadership transfers and Recover are never checked during another fault, and neither
+	// is a single load. Harness: it could not tell which fault caused a delay.
 	if !in.noActiveFault || in.recoveringNode != "" {
 		return "", false
 	}

@@ -127,5 +127,7 @@ func (s *service) isSettled(nodes []*node) bool {
 		cluster, _ := incarnation(cache)
 		clusters[cluster] = true
 	}
+	// Excuse: in any other state, a graceful scale-down may lose entries, and Close may time out. The service may still
+	// be healing; see docs/failures.md#healing.
 	return len(clusters) == 1 && !recentExit && !s.isHealing(s.separators())
 }

@@ -157,7 +157,10 @@ func (h *handovers) onFailpoint(point string, source any) (again bool) {
 	switch point {
 	case "epoch written":
 		h.checkDisks()
-	case "missing voter chosen": // that may be the seed that never leaves, and the last member may delete everything
+	// Excuse: a leader that has removed an unreachable voter for another node's departure never calls Leave. That voter
+	// may be the seed that never leaves, and the last member may delete everything; see
+	// docs/operating.md#retire-an-instance.
+	case "missing voter chosen":
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.mustStay[h.nodes[i]] = true

@@ -30,6 +30,9 @@ type intact struct {
 // partition or a DNS fault.
 func (s *service) intact() *intact {
 	now := time.Since(s.start)
+	// Excuse: the checks of a lost zone or machine, and of simultaneous restarts, apply only to a healthy service with
+	// fixed seeds whose last event was at least maxLag ago. Otherwise it may still be healing; see
+	// docs/failures.md#healing.
 	if !s.isStatic() || s.isHealing(cut|unresolved) {
 		return nil
 	}

@@ -63,7 +63,9 @@ var isolatedKinds = []kind{
 
 // join plans the start of an extra process: a node that is not in the seed list.
 func (p *planner) join(s *service) bool {
-	allowsExtras := !s.durable || (s.discovery == byName && !s.fewSeeds) // see service.durable
+	// Excuse: with data directories, no history has a voter that never returns, because the cluster would wait for a
+	// majority; see docs/failures.md#voters-that-never-return.
+	allowsExtras := !s.durable || (s.discovery == byName && !s.fewSeeds)
 	if p.numExtras >= 6 || !allowsExtras {
 		return false
 	}
@@ -80,7 +82,8 @@ func (p *planner) failZone(s *service) bool {
 	if zone == "" || len(all) == 0 {
 		return false
 	}
-	// An even number of voters includes all seeds, and a zone may hold half of them.
+	// Excuse: an even number of voters includes all seeds, and the cluster may stop if the zone holds half of them; see
+	// docs/configuration.md#who-votes.
 	inZone := slices.DeleteFunc(slices.Clone(s.seeds), func(n *node) bool { return n.zone != zone })
 	harmless := s.targetVoters()%2 == 1 || 2*len(inZone) < len(s.seeds)
 	p.failMachines(fmt.Sprintf("%s fails, with %s", zone, namesOf(all)), all, harmless)
@@ -181,6 +184,7 @@ func (p *planner) swapAddresses(*service) bool {
 // with the recovered one.
 func (p *planner) recoverLast(s *service) bool {
 	last := p.pick(s.seeds, isUp)
+	// Excuse: no history calls Recover with data directories; see docs/failures.md#split-brain.
 	if last == nil || s.durable {
 		return false
 	}
@@ -245,7 +249,9 @@ func (p *planner) deploy(s *service) bool {
 		return false
 	}
 	old := slices.Clone(s.seeds)
-	if s.mixedSeeds { // finish the current seed change before starting another
+	// Excuse: no history has two concurrent changes of the seeds, or replaces one of two. A rolling restart may change
+	// only one seed; see docs/configuration.md#change-the-seeds.
+	if s.mixedSeeds {
 		old = slices.Clone(s.nodes)
 		s.mixedSeeds = false
 	} else if s.discovery == byName && p.IntN(3) > 0 {

@@ -5,23 +5,23 @@ import (
 	"time"
 )
 
-// This file lists the known faults: the open findings in docs/design/evidence.md that a history reports. A nightly
-// search uses new seeds, so it must recognize them by their cause and their effect. Delete a fault once it is fixed.
+// This file lists those known faults of docs/design/evidence.md that a history reports. A nightly search uses new
+// seeds, so it must recognize them by their cause and their effect. Delete a fault once it is fixed.
 //
 // A known fault is no excuse. It is a violation like any other, unless the search has the flag -known. But it does not
 // end the checks of its history, so that it cannot hide another violation.
 
-// The known faults, each with a seed that has shown it.
+// The known faults. ../findings.txt has the seeds that have shown them.
 const (
-	// Seed 185162; see knownSplit.
+	// See knownSplit.
 	unmergedExtras = "unlisted nodes with data directories took names from stale DNS, and their cluster did not merge"
-	// Seed 210115; see knownLoss.
+	// See knownLoss.
 	youngerWon = "a voter with a name from stale DNS left during a merge, so the older cluster lost its quorum"
-	// Seed 250732; see knownBootstrap.
+	// See knownBootstrap.
 	seedCountedTwice = "an unlisted node took the alias of a seed from stale DNS, and a bootstrap counted both"
-	// Seed 250404; see knownDelay.
+	// See knownDelay.
 	falseVoterAwaited = "an unlisted node took a name from stale DNS, voted and exited, so the cluster healed late"
-	// Seeds 181033 and 181423; see knownDelay.
+	// See knownDelay.
 	voterChangeMissed = "the quorum died, and a survivor had missed a change of voters, so the cluster healed late"
 )
 

@@ -154,6 +154,10 @@ func (s *service) isHealing(faults linkFault) bool {
 
 // separators returns the faults that can separate two clusters. DNS cannot if any two bootstrap quorums intersect.
 func (s *service) separators() linkFault {
+	// Excuse: two nodes are apart while the network drops or rejects their packets, or DNS hides one from the other;
+	// see docs/failures.md#split-brain. For split brains and lost writes, DNS counts only if two bootstrap quorums need
+	// not intersect. For the other checks it always counts, so nodes whose responses are always truncated are always
+	// apart.
 	hasSmallQuorum := s.fewSeeds || s.autoscaled || (s.discovery != byName && s.minInstances == 1) ||
 		(s.isElasticList() && 2*s.minQuorum() <= len(s.seeds))
 	if hasSmallQuorum || s.seedsChange {
@@ -174,6 +178,9 @@ func (n *node) discovered(now, memory time.Duration) (found []*node) {
 		isReturned := slices.ContainsFunc(own.lookups[p.addr], isRemembered) ||
 			!n.wasBroken(before(now, pollAge), unresolved, between(n, other))
 		isRejected := n.wasBroken(before(now, attemptTime), rejected, between(n, other))
+		// Excuse: a pod does not count toward the majority of a bootstrap if it started within pollAge, if DNS hid it
+		// and returned it to the coordinator no later, or if a firewall rejected the connections to it during the
+		// attempt; see docs/failures.md#autoscaling.
 		if n.lists(other) && p.started <= now-pollAge && isReturned && !isRejected {
 			found = append(found, other)
 		}

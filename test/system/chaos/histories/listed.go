@@ -38,6 +38,8 @@ func (s *service) minQuorum() int { return s.minInstances/2 + 1 }
 // mayRunFewer reports whether WithMinInstances has an effect on each of the hosts, whose lists may have changed.
 func (s *service) mayRunFewer(hosts []*node) bool {
 	listsOthers := func(n *node) bool { return !slices.Equal(n.currentSeeds, hosts) }
+	// Excuse: the checks of this file do not apply if the hosts have data directories, if their lists differ, or if the
+	// list has shrunk to the minimum; see docs/configuration.md#two-hosts.
 	return s.isElasticList() && s.minInstances < len(hosts) && !slices.ContainsFunc(hosts, listsOthers)
 }
 

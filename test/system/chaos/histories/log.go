@@ -76,6 +76,8 @@ func (n *node) recordRestart(reason string) {
 		return
 	}
 	last := n.viewOf(cache)
+	// Excuse: this voter counts toward the loss of a majority; see docs/failures.md#voters-that-count-as-crashed.
+	// Harness: any fault of the right kind since the start of its process explains it, however short.
 	if n.countsAsCrash(last.id, reason) {
 		n.recordExit(last)
 	}

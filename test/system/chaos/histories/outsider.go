@@ -126,6 +126,9 @@ func (o *outsider) takeName(owner *node, addr netip.Addr) {
 // endOutsider chooses what happens after the outsider has invalidated the rows at the given age. It returns a
 // description, and a function that does it.
 func (p *planner) endOutsider(o *outsider, age time.Duration) (fate string, end func()) {
+	// Excuse: no outsider crashes within minOutsiderLife of its start, reaches no member, or runs while a member
+	// restarts. No duplicate closes within 5 s, or crashes within 15 s, of the return of its name's owner. Their
+	// invalidations can be lost; see docs/limits.md#outsiders.
 	delay := oneOf(p, 0, p.upTo(time.Minute))
 	switch p.IntN(3) {
 	case 0:

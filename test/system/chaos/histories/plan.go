@@ -256,6 +256,8 @@ func (p *planner) terminate(n *node, text string, stop func(*node)) bool {
 func (p *planner) launch(n *node, text string, seeds []*node) {
 	n.up = true
 	text = n.name + " " + text
+	// Excuse: with data directories and IP addresses as names, no member starts at another's previous address. A
+	// directory belongs to one address; see docs/configuration.md#data-directories.
 	previous := p.pick(p.nodes(), func(o *node) bool {
 		return o != n && !o.up && o.plannedAddr.IsValid() && !o.hasStaticIPs()
 	})

@@ -22,6 +22,9 @@ const (
 // recordRecovery records when all services had recovered from the last event, if they have. From then on, that event
 // explains no failed call.
 func (w *world) recordRecovery(lastEvent time.Time) {
+	// Excuse: every event is a fault that explains failed calls, until one cluster has accepted a write on each running
+	// node; see docs/guarantees.md#failures. The fault also lasts while no node runs, and while two processes have one
+	// name.
 	since := lastEvent.Sub(w.start)
 	latest := since
 	for _, s := range w.services {
@@ -56,6 +59,9 @@ func (s *service) recoveredAt(since time.Duration) time.Duration {
 	if len(running) < len(s.running) { // a process has taken a seed's name through a stale record, and is still a fault
 		return forever
 	}
+	// Excuse: calls may fail while a partition may be waiting for two members that are down; see
+	// docs/partitioned-maps.md#guarantees. Without data directories, that wait counts for replicaWait, or for
+	// silentReplicaWait longer if one of them drops packets.
 	awaitedUntil := s.replicasAwaitedUntil(running)
 	if !s.durable {
 		limit := since + replicaWait
@@ -108,6 +114,8 @@ func (s *service) survivorAwaitedUntil() time.Duration {
 		wasSurvivor := e.at >= f.at && s.clusters[f.ids[e.node]] == f.previous
 		wasCutOff := s.wasBroken(before(f.at, attemptTime), cut, between(f.coordinator, e.node))
 		hadJoined := slices.ContainsFunc(writes, func(w write) bool { return w.node == e.node && w.to <= e.at })
+		// Excuse: calls may fail while a partition waits rejoinWait for that member; see
+		// docs/failures.md#partitioned-maps.
 		if wasSurvivor && !wasCutOff && !hadJoined {
 			return writes[0].to + rejoinWait
 		}

@@ -95,6 +95,9 @@ func (p *planner) rollOutFast(s *service) bool {
 		if !closes {
 			time.Sleep(maxLag) // until then, the exit of the last old pod is the one crash that three tolerate
 		}
+		// Excuse: a Deployment may lose its entries if fewer than three pods are replaced without Close, if its only
+		// pod crashes, or if one of two crashes before DNS lists them; see docs/kubernetes.md#one-or-two-replicas. The
+		// checks of all histories still apply.
 		isKept := wasHealthy && (closes || len(pods) == 3)
 		if isKept {
 			s.wantProgress(victim, key)
@@ -139,6 +142,7 @@ func (p *planner) rollOutHotfix(s *service) bool {
 
 // wantInService checks that a new pod passes its probes within maxProbeWait, although they are strict.
 func (s *service) wantInService(n *node) {
+	// Excuse: strict probes fail for two minutes without a leader; see docs/operating.md#strict-probes.
 	deadline := time.Now().Add(maxProbeWait)
 	n.do(call.Read, n.name) // opens a map with NoEviction
 	reason := n.awaitProbes(probeInterval)
@@ -222,6 +226,8 @@ func (p *planner) raiseFirewall(s *service) bool {
 	return p.add("a firewall rejects all connections of "+n.name, func() {
 		key, wasHealthy := s.markIfHealthy(pods)
 		n.rejectConnections()
+		// Excuse: a pod or host may accept writes behind the firewall if it has at most one peer, and a bootstrap
+		// quorum of 1; see docs/kubernetes.md#one-or-two-replicas.
 		mayContinue := len(pods) <= 2 && s.minInstances == 1 && !s.durable
 		if !wasHealthy || mayContinue {
 			return

@@ -11,7 +11,7 @@ import (
 )
 
 // While the nodes can discover and reach each other, only one cluster accepts writes, and within maxMerge of
-// reconnecting, two clusters merge; see docs/design/failures.md.
+// reconnecting, two clusters merge; see docs/failures.md.
 
 // maxMerge is how long a split brain may outlast its cause.
 const maxMerge = time.Minute
@@ -85,6 +85,8 @@ func (s *service) checkBootstrap(f *formation, ids []string) {
 		s.fail("no bootstrap quorum in %s: %d hosts bootstrapped, although the minimum is %d", s.title(), len(ids),
 			s.minInstances)
 	}
+	// Excuse: without data directories, a list with a smaller WithMinInstances is judged as DNS is, and not as fixed
+	// seeds; see docs/failures.md#lists-with-a-minimum.
 	if s.discovery != byName || s.isElasticList() {
 		pods := len(f.coordinator.discovered(f.at, pollAge))
 		if 2*len(ids) <= pods {
@@ -142,8 +144,9 @@ func (s *service) recordMerge(reason string) {
 // another. The caller holds mu.
 func (s *service) splits() []split {
 	found := slices.DeleteFunc(slices.Clone(s.merges), func(m split) bool {
-		// Cluster IDs from the same second are ordered randomly, so a cluster can count as older than the one that it
-		// has superseded. A surviving non-voter then merges into it, although there was no split brain.
+		// Excuse: cluster IDs from the same second are ordered randomly, so a cluster can count as older than the one
+		// that it has superseded. A surviving non-voter then merges into it. Harness: only one cluster accepted writes,
+		// so this is no split brain, and it excuses no lost write.
 		return secondOf(m.clusters[0]) == secondOf(m.clusters[1]) && s.stoppedBefore(m.clusters[1], m.clusters[0])
 	})
 	clusters := map[string][]write{} // ordered by completion
@@ -202,6 +205,9 @@ func (s *service) judgeSplit(evidence split) string {
 	nodes := s.membersOf(slices.Concat(a, b))
 	faults := s.separators()
 	hasFalseSeed := slices.ContainsFunc(slices.Concat(a, b), func(f *formation) bool { return f.falseSeed })
+	// Excuse: DNS also acts as a network partition if a process had taken a seed's name through a stale record, or if
+	// it hid the only voter after Recover from all pods that bootstrapped the second cluster; see
+	// docs/failures.md#split-brain.
 	if hasFalseSeed || s.missedRecoveredPod(evidence) {
 		faults |= unresolved
 	}
@@ -210,6 +216,8 @@ func (s *service) judgeSplit(evidence split) string {
 		return "the second cluster formed while it could discover and reach the first"
 	}
 	healing := before(evidence.from, maxMerge)
+	// Excuse: two clusters may take a minute to merge, from when the second formed or any of their nodes were last
+	// apart; see docs/failures.md#split-brain.
 	if cause.at < healing.from && !s.wasBroken(healing, faults, among(nodes)) {
 		return notMerged
 	}
@@ -272,6 +280,9 @@ func (s *service) formedApart(own, other []*formation, nodes []*node, faults lin
 		attempt := before(f.at, maxLag)
 		wasApart := s.wasBroken(attempt, faults, among(nodes)) || s.listedNoMember(f, other)
 		sawOther := slices.ContainsFunc(f.visible, func(n *node) bool { return s.stayedIn(other, n, f.at) })
+		// Excuse: a second cluster may form if some of their nodes were apart in the maxLag before, or if its
+		// coordinator's seeds led to no member of the first; see docs/failures.md#split-brain. With three or more fixed
+		// seeds, judgeSplit also demands that the first had too few voters.
 		if wasApart && (isRelated || !sawOther) {
 			return f
 		}

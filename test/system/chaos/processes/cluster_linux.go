@@ -256,6 +256,7 @@ func (c *Cluster) shutDown(node, method string, argument any) error {
 	select {
 	case r := <-p.Go(method, argument, new(bool)).Done:
 		return r.Error
+	// Excuse: a real node gets 30 s to close or leave. Harness: the documented steps of Close alone may take 25 s.
 	case <-time.After(maxShutdown):
 		return fmt.Errorf("%s did not return", method)
 	}

@@ -25,6 +25,8 @@ func awaitedBackOff(run *Run, e *Event, calls []*Event) bool {
 	own := only(calls, func(other *Event) bool { return other.process() == e.process() })
 	queries := queriesOf(run, own)
 	answers := func(end queryEnd) bool { return !end.isCanceled && e.From < end.from && end.to < e.To }
+	// Excuse: after four hung queries, retries back off; see docs/limits.md#loaded-values. Harness: it does not see if
+	// a change of the key, an outage or a snapshot has ended the back-off.
 	return slices.ContainsFunc(awaitedKeys(e, queries, e.From), func(k mapKey) bool {
 		ends := endsOf(run, own, k)
 		return !slices.ContainsFunc(ends, answers) && backsOff(queries[k], ends, period{e.To - minTimeout/2, e.To})

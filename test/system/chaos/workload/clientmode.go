@@ -44,10 +44,15 @@ func isClientRemoval(e *Event) bool { return e.Call.ClientMode && e.Call.Kind !=
 func judgeClient(run *Run, p *probes, write, read *Event) string {
 	entry := entryOf(read)
 	switch {
+	// Excuse: the node on the client's host was not in the reader's cluster, or a probe within a second of the call
+	// reported another cluster. A split brain can undo a removal; see docs/limits.md#invalidations. Harness: it does
+	// not see which member responded.
 	case !read.stayedIn(write.cluster()) || p.sawOtherCluster(write):
 		return excusedClientSplit
 	case p.caughtUp(write, read):
 		return JudgedClientApplied
+	// Excuse: a reader that has passed no probe since the call has the excuses of judgeHealth, because the reader must
+	// be healthy; see docs/guarantees.md#staleness.
 	case !wasHealthy(run, p, read.process(), write, entry):
 		return excusedClientReader
 	case wasStarting(p, write, read):

@@ -18,7 +18,7 @@ const (
 // maxResetDelay is how long after its empty batch a reset may be counted.
 const maxResetDelay = 100 * time.Millisecond
 
-// checkEmptyBatches checks that each empty batch but a watcher's first has one of the causes in docs/design/limits.md.
+// checkEmptyBatches checks that each empty batch but a watcher's first has one of the causes in docs/limits.md.
 func (f *watchFacts) checkEmptyBatches(run *Run, segments []*segment, calls []*Event) *Violation {
 	for _, s := range segments {
 		if s.previous == nil {
@@ -28,6 +28,8 @@ func (f *watchFacts) checkEmptyBatches(run *Run, segments []*segment, calls []*E
 		base := s.baseline()
 		seen := f.lastSeen(base)
 		missed := only(calls, func(e *Event) bool { return e.From <= at && f.mayFollow(e, seen) })
+		// Excuse: a Clear may have followed the last write that the watcher saw. Watch signals that as a gap; see
+		// docs/limits.md#reads.
 		wasCleared := slices.ContainsFunc(missed, func(e *Event) bool { return e.Call.Kind == call.Clear })
 		if !wasCleared && !f.mayOverflow(s, missed) && !wasReset(base, at, calls) && !mayBeOutageGap(run, s, calls) {
 			text := fmt.Sprintf("a watcher received an empty batch without a cause at %.3f s", at.Seconds())
@@ -43,6 +45,8 @@ func (s *segment) baseline() *segment {
 	switch {
 	case len(s.previous.changes) > 0:
 		return s.previous
+	// Excuse: after two empty batches in a row, a cause of the first counts for the second. The batch that directly
+	// follows a watcher's first may have any earlier cause. Harness: it observes the causes late.
 	case s.previous.previous != nil:
 		return s.previous.previous
 	}
@@ -56,11 +60,17 @@ func wasReset(s *segment, at time.Duration, calls []*Event) bool {
 		isCollection := e.Call.Kind == call.Watch && e.Result.Outcome == call.Done
 		return isCollection && e.process() == s.start.process() && e.From >= at+maxResetDelay
 	})
+	// Excuse: since the previous empty batch, the node has received a snapshot, corrected its clock or changed its ID.
+	// Watch signals those as gaps; see docs/limits.md#reads. Harness: the snapshot of a partition counts too, and so
+	// does the lack of a later call that would show the cause.
 	return i < 0 || calls[i].Result.Resets != s.empty.Resets
 }
 
 // mayOverflow reports whether the writes that the watcher of s may have missed explain an overflow of its buffer.
 func (f *watchFacts) mayOverflow(s *segment, missed []*Event) bool {
+	// Excuse: the buffer may have overflowed; see docs/limits.md#reads. That takes minOverflowWrites or
+	// minOverflowBytes, or any write if the harness stalls the watcher. Harness: it does not see how full the buffer
+	// is.
 	if watchers[s.start.Call.Value].slow > 0 {
 		return len(missed) > 0
 	}

@@ -365,6 +365,8 @@ func (w *freshness) Finish(c *Client) {
 	removal := call.Call{Kind: call.InvalidateTags, Keys: []string{w.newKey()}, ClientMode: true, Timeout: finalTimeout}
 	c.onAll(func(node string) { c.Do(node, removal) })
 	run := c.recorder.run
+	// Excuse: three real runs in four do not wait for the minute after their last fault. Harness: it would pass in real
+	// time.
 	if !run.InProcess && run.Seed%4 != 0 {
 		return
 	}

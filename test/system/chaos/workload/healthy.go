@@ -82,15 +82,25 @@ func judgeHealth(run *Run, p *probes, write, read *Event) string {
 	}
 	entry := entryOf(read)
 	isHealthy := func(on process) bool { return wasHealthy(run, p, on, write, entry) }
+	// Excuse: the caller's own node may serve the old value once it has changed clusters. A split brain can undo a
+	// removal; see docs/limits.md#invalidations.
 	isOneCluster := write.stayedIn(write.cluster()) && read.stayedIn(write.cluster())
 	switch {
 	case isInvalidation(write) && read.process() == write.process() && isOneCluster: // it takes effect immediately
+	// Excuse: a canceled context ends the wait; see docs/guarantees.md#invalidations. The workload invalidations checks
+	// that the removal follows.
 	case write.Call.Canceled:
 		return excusedCanceled
 	case !isHealthy(write.process()) || !isHealthy(read.process()) || !read.stayedIn(write.cluster()):
 		return excusedUnhealthy
+	// Excuse: invalidations do not wait for a node that is not Readable; see docs/limits.md#staleness. That covers a
+	// read of a replicated map if its node was Readable neither at its probe before the call nor at the read, and its
+	// next probe has yet to see the removal.
 	case wasStarting(p, write, read):
 		return excusedStarting
+	// Excuse: invalidations do not wait for partitions; see docs/limits.md#invalidations. Until the reader's probe has
+	// seen the removal, the reader gets partitionLag plus a round trip. That limit does not apply in real runs, while
+	// any node is unhealthy, or during a fault that can delay a replica.
 	case call.IsPartitioned(entry.mapName) && mayLag(run, p, write, read):
 		return excusedPartitioned
 	}
@@ -108,12 +118,16 @@ func judgeHealth(run *Run, p *probes, write, read *Event) string {
 // leader must not have been cut.
 func wasHealthy(run *Run, p *probes, on process, write *Event, entry mapKey) bool {
 	before, after := p.around(on, write, entry)
+	// Excuse: the probe after the write ended a second or more after the write started. The caller and the reader must
+	// both apply it within a second; see docs/guarantees.md#staleness.
 	if before == nil || after == nil || after.To >= write.From+maxApplyTime {
 		return false
 	}
 	for _, probe := range []*Event{before, after} {
 		leader := probe.Result.Member.Leader // a node without one can pass the probe of a partition that it holds alone
 		wasCut := leader == "" || run.Faults.wasCut(on.node, p.nodes[leader], period{before.From, write.To})
+		// Excuse: the probe failed, or found no leader or another cluster, or the link to the leader was cut or reset.
+		// The caller and the reader must both reach the leader; see docs/guarantees.md#staleness.
 		if wasCut || !passed(probe) || probe.cluster() != write.cluster() {
 			return false
 		}

@@ -120,7 +120,9 @@ func (w *idle) Check(run *Run, calls []*Event) *Violation {
 // that satisfies isUndisturbed.
 func checkIdleStays(run *Run, calls []*Event) *Violation {
 	lifetime := minLifetime
-	if !run.InProcess { // on a busy machine, the clock of the node that renews the entry may lag
+	// Excuse: in a real run, an entry may expire another maxRoundTrip early. Harness: on a busy machine, the clock of
+	// the node that renews the entry may lag.
+	if !run.InProcess {
 		lifetime -= maxRoundTrip
 	}
 	lastUse := calls[:1]
@@ -128,10 +130,14 @@ func checkIdleStays(run *Run, calls []*Event) *Violation {
 		if e.Call.Kind == call.Delete {
 			break
 		}
+		// Excuse: an entry may expire maxExpiryShift early, even without an election, plus any jumps of clocks since a
+		// second before its last use. Elections and jumps shift expiry; see docs/limits.md#expiry.
 		expiry := lastUse[0].From + lifetime - run.Faults.jumped(period{lastUse[0].From, e.To})
 		if e.Call.Linearizable && e.Result.Outcome == call.Absent && e.To < expiry {
 			return violation("an entry is gone, although it was in use", slices.Concat(lastUse, calls[i:i+1])...)
 		}
+		// Excuse: reads need not renew an entry if their node was paused, or did not complete the visit within a
+		// quarter of MaxIdle. Renewals need a leader; see docs/limits.md#expiry.
 		if visit := calls[max(i-2*visitReads, 0) : i+1]; isUndisturbed(visit) {
 			lastUse = visit
 		}
@@ -170,6 +176,8 @@ func checkIdleExpires(run *Run, calls []*Event) *Violation {
 			return violation("an entry holds a value that was never written", calls[0], gone, e)
 		case found && e.Call.Linearizable && gone != nil:
 			return violation("an entry reappeared after it was gone", gone, e)
+		// Excuse: an entry may expire maxExpiryDelay late, and each process whose renewal may still be on its way adds
+		// one lifetime. A TTL starts when it is applied; see docs/limits.md#expiry.
 		case found && e.Call.Linearizable && allOutcomesKnown &&
 			e.From > calls[i-1].To+time.Duration(1+len(mayRenew))*maxLifetime:
 			return violation(fmt.Sprintf("an entry still existed %v after its last use", e.From-calls[i-1].To),
@@ -179,7 +187,8 @@ func checkIdleExpires(run *Run, calls []*Event) *Violation {
 			gone = e
 		case e.Call.Kind == call.Read:
 			mayRenew[e.process()] = true
-			// If the outcome is unknown, a paused process may still perform the read at any later time.
+			// Excuse: an entry need not expire after a read of unknown outcome, which a paused process may still
+			// perform at any later time; see docs/guarantees.md#writes.
 			allOutcomesKnown = allOutcomesKnown && e.Result.Outcome != call.Unknown
 		case e.Result.Outcome == call.Done && run.InProcess:
 			delete(mayRenew, e.process())

@@ -154,6 +154,8 @@ func (w *invalidations) commitPages(c *Client, name string, keys []string) *Even
 	}
 	mayBeLost := second.process() != first.process()
 	mayBeOvertaken := first.Result.Outcome == call.Unknown // a paused process starts both calls when it resumes
+	// Excuse: a page may be stale if the invalidation of its row had not returned before its own, or if that process
+	// had died. Harness: it stops waiting for a paused process, which may then run the two calls in either order.
 	if mayBeLost || mayBeOvertaken {
 		second.Call.Value = 0 // the pages may be of any version
 	}
@@ -279,7 +281,9 @@ func (w *invalidations) Finish(c *Client) {
 		all.Go(func() {
 			for _, name := range w.maps(c) {
 				req := call.Call{Kind: call.LoadMany, Map: name, Keys: w.keys(), Timeout: finalTimeout}
-				if !c.recorder.run.InProcess { // on a busy machine, a replica may lag for any time
+				// Excuse: in a real run, a node makes a linearizable read before its final lookups. Harness: on a busy
+				// machine, a replica may lag for any time.
+				if !c.recorder.run.InProcess {
 					for _, key := range req.Keys {
 						c.Do(node, call.Call{Kind: call.Read, Map: req.Map, Keys: []string{key},
 							Consistency: linearizable, Timeout: finalTimeout})
@@ -316,7 +320,9 @@ func invalidatedBy(e *Event) (keys []mapKey) {
 // Check implements [Workload].
 func (w *invalidations) Check(run *Run, calls []*Event) *Violation {
 	v := cmp.Or(checkNothingPending(calls), checkStaleness(calls), checkNestedLookups(run, calls))
-	if v != nil || !run.InProcess { // a busy machine can delay anything
+	// Excuse: real runs check neither the latency of loads and invalidations, nor the number of queries. Harness: a
+	// busy machine can delay anything.
+	if v != nil || !run.InProcess {
 		return v
 	}
 	queries := queriesOf(run, calls)

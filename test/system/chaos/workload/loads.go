@@ -93,6 +93,8 @@ func (w *loads) Finish(c *Client) {
 				Consistency: linearizable, Timeout: finalTimeout})
 		}
 	}
+	// Excuse: real runs skip the checks of one load, of patience and of a full cache. Harness: on a busy machine, each
+	// node may run its own load.
 	if c.recorder.run.InProcess {
 		w.missEverywhere(c)
 		missBehindHungLoad(c)
@@ -205,6 +207,9 @@ const (
 // checkOneLoad checks that the calls of missEverywhere ran the load function at most once, if the cluster was settled.
 func checkOneLoad(run *Run, calls []*Event) *Violation {
 	verdict := excusedOneLoad
+	// Excuse: a key may be loaded more than once if the leader changed, its partition moved, a write failed or was
+	// slow, or a node recorded a gap. Other nodes then load it too, and a crash discards loads; see
+	// docs/limits.md#loaded-values and docs/limits.md#invalidations.
 	if wasSettled(run, calls) {
 		verdict = judgedOneLoad
 	}
@@ -272,6 +277,8 @@ func checkPatience(run *Run, calls []*Event) *Violation {
 	}
 	last := calls[len(calls)-1]
 	took := last.To - last.From
+	// Excuse: the call may take its neededTime longer, because it asks the leader, and may wait for its store; see
+	// docs/limits.md#loaded-values.
 	if took > wait+neededTime(last, run.RoundTrip) {
 		return violation(fmt.Sprintf("GetOrLoad waited over %v for a load that hangs on another node", wait), calls...)
 	}

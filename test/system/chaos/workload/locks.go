@@ -101,6 +101,8 @@ const maxExpiryShift = 100 * time.Millisecond
 // maxVisibility returns how long after its expiry a call may find an entry. Only a local read is subject to
 // replication lag, unless a busy machine makes the leader's clock lag too.
 func maxVisibility(run *Run, isLocal bool) time.Duration {
+	// Excuse: an entry may expire late by expiryPrecision, plus an election or the lag of its replica; see
+	// docs/limits.md#expiry. Harness: in a real run, any read gets the time of a local one.
 	if isLocal || !run.InProcess {
 		return maxExpiryDelay
 	}
@@ -125,6 +127,8 @@ func (w *locks) Check(run *Run, calls []*Event) *Violation {
 		slices.SortFunc(all, func(a, b *hold) int { return int(a.acquired.StartSeq - b.acquired.StartSeq) })
 		for i, a := range all {
 			for _, b := range all[i+1:] {
+				// Excuse: a lock may expire maxExpiryShift early, even without an election, plus any jumps of clocks
+				// since a second before its acquisition. Elections and jumps shift expiry; see docs/limits.md#expiry.
 				expiry := a.earliestExpiry - run.Faults.jumped(period{a.acquired.From, b.acquired.To})
 				withinTTL := b.acquired.StartSeq > a.acquired.EndSeq && b.acquired.To < expiry
 				beforeRelease := a.released == nil || b.acquired.EndSeq < a.released.StartSeq
@@ -147,6 +151,8 @@ func (w *locks) Check(run *Run, calls []*Event) *Violation {
 		}
 		local := e.Call.Kind == call.Read && !e.Call.Linearizable
 		overdue := h != nil && h.latestExpiry != 0 && e.From > h.latestExpiry+maxVisibility(run, local)
+		// Excuse: a local read may ignore a TTL if its process was paused during the call, or less than 100 ms before.
+		// imdgo needs about 25 ms; see docs/limits.md#expiry. Harness: the rest is for the scheduler.
 		excused := local && e.Result.Paused
 		if overdue && !excused {
 			found = violation(fmt.Sprintf("a lock still existed %v after its TTL", e.From-h.latestExpiry), h.acquired,
@@ -207,6 +213,8 @@ func holdsOf(calls []*Event) map[int64]*hold {
 			}
 			h.versions[e.Result.Version] = true
 			byVersion[e.Result.Version] = h
+		// Excuse: a lock need not expire if a renewal had an unknown outcome, however long ago. That renewal may be
+		// applied later; see docs/guarantees.md#writes.
 		case e.Call.Kind == call.SetIfVersion && e.Result.Outcome == call.Unknown:
 			byVersion[e.Call.OldVersion].latestExpiry = 0
 		case e.Call.Kind == call.DeleteIfVersion:

@@ -37,6 +37,7 @@ func checkLosses(run *Run, calls []*Event) *Violation {
 func mayBeLost(run *Run, p call.Partition) bool {
 	at := p.LostAt.Sub(run.Start)
 	effect := run.Faults.lingeringEffect(period{at - maxLossDelay, at})
+	// Excuse: a partition may restart empty if a majority has lost its state; see docs/partitioned-maps.md#guarantees.
 	if effect != Disruption {
 		return effect == MajorityLoss
 	}
@@ -45,6 +46,9 @@ func mayBeLost(run *Run, p call.Partition) bool {
 		gone = append(gone, run.Address(node))
 	}
 	hasSurvived := func(address string) bool { return !slices.Contains(gone, address) }
+	// Excuse: after a fault worse than an orderly restart, each node that held the partition was gone, so all replicas
+	// were lost; see docs/partitioned-maps.md#guarantees. Harness: it checks only a partition's last loss. The event
+	// partition_lost names the nodes; unless there is exactly one such event, any one node counts.
 	return len(gone) > 0 && !slices.ContainsFunc(p.LostWith, hasSurvived)
 }
 

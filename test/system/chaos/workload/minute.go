@@ -32,9 +32,12 @@ const (
 // maxStaleTime returns how long after a commit a load from the named map may return the old value, if queries take
 // the given time.
 func maxStaleTime(name string, query time.Duration) time.Duration {
+	// Excuse: a page gets twice the time, unless it or its row is partitioned. Each level adds its minute and its load;
+	// see docs/guarantees.md#staleness.
 	if call.NestsInCache(name) {
 		return 2 * (time.Minute + query)
 	}
+	// Excuse: a MaxStaleness above a minute replaces the minute; see docs/guarantees.md#staleness.
 	if strings.HasSuffix(name, call.BoundedRows) {
 		return call.LongMaxStaleness + query
 	}
@@ -56,23 +59,36 @@ func checkMinute(run *Run, calls []*Event, p *probes) *Violation {
 			earlier[entryOf(e)] = append(earlier[entryOf(e)], e)
 		}
 	}
+	// Excuse: Get, GetMany and GetEntry are not checked, because they cannot reload; see docs/guarantees.md#staleness.
 	for _, e := range only(calls, isLoad) {
 		value, found := valueOf(e)
 		commit := commits[entryOf(e)]
-		if !found || commit == nil || commit.Call.ClientMode { // only members are covered
+		// Excuse: the minute covers only the changes of members, and not those of clients; see
+		// docs/guarantees.md#staleness.
+		if !found || commit == nil || commit.Call.ClientMode {
 			continue
 		}
 		limit := maxStaleTime(e.Call.Map, slowestQuery(earlier[entryOf(e)], commit))
+		// Excuse: the longest query for the key that may have been running at the commit adds to the minute; see
+		// docs/guarantees.md#staleness.
 		if e.From < commit.To+limit {
 			continue
 		}
 		covered := max(p.coveredSince(commit, e.Result.Clusters[0]), p.coveredSince(commit, e.cluster()))
 		invalidation := invalidated[commit.Call.Value]
 		switch {
+		// Excuse: the writer had never been Readable, had been removed, or was on the other side of a split brain. Only
+		// members are covered, so the minute starts when it joins the reader's cluster; see
+		// docs/guarantees.md#staleness.
 		case e.From-limit < covered:
 			run.count(excusedNonMember)
+		// Excuse: a successful Close or Leave of the writer's node overlaps its commit or its invalidations, and the
+		// entry's own invalidation was not called or failed. A service must drain its requests first; see
+		// docs/getting-started.md#close-it-on-shutdown. A commit inside AroundCommit has no such excuse.
 		case wasUndrained(run, commit, invalidation):
 			run.count(excusedUndrained)
+		// Excuse: with RefreshAfter, a call may return the old value after half of its timeout; see
+		// docs/guarantees.md#staleness.
 		case strings.HasSuffix(e.Call.Map, call.RefreshedRows) && e.To-e.From >= e.Call.Timeout/2:
 			run.count(excusedRefresh)
 		case value < commit.Call.Value:
@@ -161,6 +177,8 @@ func (p *probes) wasMember(commit *Event) bool {
 	if !joined || commit.cluster() == "" {
 		return false
 	}
+	// Excuse: the writer counts as removed if it had passed no probe for minMembership, and another node's probe
+	// omitted it within maxRemovalNotice of the commit. Harness: it sees a removal only through probes.
 	doubtful := period{lastContact + minMembership, commit.To + maxRemovalNotice}
 	omits := func(e *Event) bool {
 		isWitness := passed(e) && e.cluster() == commit.cluster() && doubtful.overlaps(period{e.From, e.To})

@@ -32,6 +32,7 @@ func mayBeOutageGap(run *Run, s *segment, calls []*Event) bool {
 		isWithin := outage.from < e.From && e.To < outage.to
 		return isWrite && isWithin && e.Result.Outcome == call.Done && e.process() == s.start.process()
 	}
+	// Excuse: a long outage causes gaps; see docs/limits.md#reads. Harness: it infers the outage from the writes.
 	return run.Faults.lingeringEffect(outage) >= Disruption && !slices.ContainsFunc(calls, reachedLeader)
 }
 
@@ -43,6 +44,8 @@ func checkOutageGaps(run *Run, segments []*segment, calls []*Event) *Violation {
 		for _, e := range calls {
 			isCollection := e.Call.Kind == call.Watch && e.Result.Outcome == call.Done && !e.Result.Unreadable
 			isCutOff := slices.Contains(o.Nodes, e.Node) && from <= e.To && e.To <= to
+			// Excuse: a node that is not Readable owes no empty batches, because gaps wait for local reads; see
+			// docs/limits.md#reads. Harness: it checks only the outages in which it cuts all links of a simulated node.
 			if !isCollection || !isCutOff || !run.InProcess {
 				continue
 			}
@@ -60,7 +63,8 @@ func checkOutageGap(run *Run, outageStart time.Duration, received []time.Duratio
 	if len(received) == 0 {
 		return nil
 	}
-	// Messages that were on their way may still arrive, and the watcher may be stalled.
+	// Excuse: a batch may be late, because messages that were on their way may still arrive, and the watcher may be
+	// stalled. A new watcher gets maxOutageGap from its own start; see docs/limits.md#reads.
 	delay := MaxDelay + watchers[collection.Call.Value].slow
 	start := max(outageStart, received[0])
 	if collection.To <= start+maxOutageGap+delay {

@@ -55,6 +55,8 @@ func withoutInspections(calls []*Event) []*Event {
 func lostKeys(calls []*Event) func(*Event) bool {
 	inspections := only(calls, func(e *Event) bool { return e.Call.Kind == call.Inspect })
 	return func(e *Event) bool {
+		// Excuse: once the cluster reports that a partition has restarted empty, no call on its keys is checked, even
+		// an earlier one. Its entries are absent; see docs/partitioned-maps.md#guarantees.
 		isLost := func(status *Event) bool { return status.Result.Node.PartitionOf(e.Call.Keys[0]).Lost }
 		return call.IsPartitioned(e.Call.Map) && slices.ContainsFunc(inspections, isLost)
 	}

@@ -70,9 +70,13 @@ func checkNothingPending(calls []*Event) *Violation {
 // checkLatency checks that invalidations and loads succeed in time.
 func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violation {
 	for _, e := range calls {
+		// Excuse: up to maxOpenTime of a call may be spent in OpenMap, which waits for a read lease; see
+		// docs/limits.md#reads. Harness: it opens maps within its calls.
 		took := e.To - e.From - min(e.Result.OpenTime, maxOpenTime)
 		switch {
 		case e.Call.Kind == call.Rewrite: // it needs a leader
+		// Excuse: a load may fail or be late while a failpoint blocks the reads on its node. Harness: it causes that
+		// delay itself.
 		case e.Result.Halted && isLoad(e):
 		case e.Result.Stopped && e.failedWith(imdgo.ErrClosed):
 		case isInvalidation(e) && (e.Result.Outcome != call.Done || took > maxInvalidateLatency):
@@ -80,6 +84,8 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 		case e.Result.Outcome != call.Done && mustSucceed(e, queries) && !awaitedBackOff(run, e, calls):
 			return violation(fmt.Sprintf("%v returned no value, although its node's database is healthy",
 				e.Call.Kind), e)
+		// Excuse: a load in an outage may wait for a query that hangs on its own node; see
+		// docs/limits.md#loaded-values.
 		case waitedInOutage(run, e) && !mayHang(e, queries, 0):
 			return violation(fmt.Sprintf("%v waited for the cluster during an outage", e.Call.Kind), e)
 		}
@@ -90,8 +96,11 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 // waitedInOutage reports whether a call on a node without a leader took longer than its query explains.
 func waitedInOutage(run *Run, e *Event) bool {
 	var limit time.Duration
+	// Excuse: a node may wait for a leader until localModeDelay after it was cut off, and a partitioned load for
+	// another maxPartitionWait. An outage starts after a second; see docs/limits.md#loaded-values.
 	delay := localModeDelay
 	if isLoad(e) {
+		// Excuse: a load may first wait for earlier loads on its node; see docs/limits.md#loaded-values.
 		limit = maxQueryTime + maxOutageWait
 	}
 	if isLoad(e) && call.IsPartitioned(e.Call.Map) { // it may share a request from before the outage
@@ -151,6 +160,14 @@ func mayAwaitNestedCall(e *Event, queries map[mapKey][]query) bool {
 // function, whatever hangs elsewhere, unless its node has started a load of the key since it arrived. For the
 // exception after several hung queries, see awaitedBackOff.
 func mustSucceed(e *Event, queries map[mapKey][]query) bool {
+	// Excuse: a query hangs that started on the caller's node during the call, for its key or for the row of a page in
+	// the same batch. A caller relies on a load that started after it; see docs/limits.md#loaded-values.
+	//
+	// Excuse: the call joins a more patient caller's load of a page, and half of that caller's time outlasts its own. A
+	// nested call has the time of that caller; see docs/limits.md#loaded-values. Neither the page nor its row may be
+	// partitioned.
+	//
+	// Excuse: the timeout is below minTimeout. Harness: its query may outlast what is left after half of that time.
 	return e.Call.Timeout >= minTimeout && !mayHang(e, queries, e.From) && !mayAwaitNestedCall(e, queries)
 }
 
@@ -175,10 +192,14 @@ func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *V
 		}
 		during := slices.DeleteFunc(slices.Clone(calls), func(e *Event) bool { return e.To < from || e.From > to })
 		for k, n := range counts {
-			if strings.HasSuffix(k.mapName, call.FewRows) { // a local cache would evict the key too
+			// Excuse: MaxEntries may evict the key, as a local cache would; see
+			// docs/types.md#values-that-stay-in-the-process. Harness: it does not see evictions.
+			if strings.HasSuffix(k.mapName, call.FewRows) {
 				continue
 			}
-			// Allow one extra query: a load that started before the outage does not cache its result.
+			// Excuse: a load that started before the outage does not cache its result, so it adds a query. So does each
+			// of the node's own writes and invalidations, and each call whose query hangs; see
+			// docs/limits.md#loaded-values.
 			limit := 2 + int((to-from)/localLifetime(k.mapName))
 			own := slices.DeleteFunc(slices.Clone(during), func(e *Event) bool {
 				rewrites := e.Call.Kind == call.Rewrite && k.mapKey == mapKey{e.Call.Map, e.Call.Keys[0]}

@@ -114,6 +114,8 @@ func (w *registers) Check(run *Run, calls []*Event) *Violation {
 			return v
 		}
 		switch check(events, values, limit) {
+		// Excuse: a register passes if the checks outlast checkTimeout. Harness: they can take exponential time. The
+		// search prints the number of such registers.
 		case porcupine.Unknown:
 			run.Unchecked++
 			continue

@@ -118,6 +118,8 @@ func (w *replicas) Check(run *Run, calls []*Event) *Violation {
 			overBudgetSince[e.process()] = e
 		}
 		start := overBudgetSince[e.process()]
+		// Excuse: a real node may use twice its budget for maxOverBudgetTime; see docs/memory.md#snapshots. Harness:
+		// simulations do not need that time.
 		isExcused := start == nil || (!run.InProcess && n.Used <= 2*n.Budget && e.To-start.From <= maxOverBudgetTime)
 		if !isExcused {
 			return violation(fmt.Sprintf("a node uses %d bytes of a budget of %d", n.Used, n.Budget), e)

@@ -57,6 +57,9 @@ func (s *rowBounds) record(e *Event) {
 		s.own[processMapKey{p, key}] = f
 	}
 	s.unconfirmed[p] = slices.DeleteFunc(append(s.unconfirmed[p], e), func(earlier *Event) bool {
+		// Excuse: linearizable reads, reads with MaxStaleness and the final reads may ignore an invalidation until its
+		// process reports that nothing is pending. It may be pending, or die with its process; see
+		// docs/limits.md#invalidations.
 		if e.Result.Pending > 0 || (earlier != e && earlier.EndSeq > e.StartSeq) {
 			return earlier.Call.Kind == call.Pending
 		}
@@ -116,6 +119,8 @@ func taggedVersions(calls []*Event) map[int64]bool {
 // which InvalidateTags does not remove, and pages that were built from them. A page and its row are invalidated with
 // the same version.
 func (s *rowBounds) appliesTo(f lowerBound, e *Event) bool {
+	// Excuse: a release without TagsFunc may serve an entry that was invalidated by tag, or a page of such a row,
+	// because its entries may lack tags; see docs/limits.md#tags.
 	mayLackTags := e.Result.Release.Untagged && strings.Contains(e.Call.Map, call.Tagged)
 	if !mayLackTags {
 		return true

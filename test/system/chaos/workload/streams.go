@@ -314,6 +314,9 @@ func requirements(e *Event, histories map[stream]*streamHistory,
 
 // checkRead checks a value that a read returned. n is 0 for a missing entry.
 func checkRead(e *Event, s stream, n int64, h *streamHistory, required lowerBound) *Violation {
+	// Excuse: once the Delete of a key has started, a read may miss or return an old value, and snapshots are not
+	// checked for its stream. Keys are deleted only after a write of unknown outcome, which may be applied later; see
+	// docs/guarantees.md#writes.
 	mayBeDeleted := h != nil && h.deleteStartSeq < e.EndSeq
 	if n == 0 && (h == nil || mayBeDeleted) {
 		return nil
@@ -326,7 +329,8 @@ func checkRead(e *Event, s stream, n int64, h *streamHistory, required lowerBoun
 		return violation(fmt.Sprintf("a read returned %d before it was written", n), e, h.writes[n-1])
 	}
 	local := e.Call.Consistency == call.Consistency{}
-	// The node may have dropped its entries to install a snapshot.
+	// Excuse: a local read, unless it is a final one, may miss while its node is not Readable. The node may have
+	// dropped its entries to install a snapshot; see docs/guarantees.md#reads. Harness: it does not see the reason.
 	mayMiss := local && e.Result.Unreadable && e.Call.Timeout != finalTimeout
 	if n >= required.value || (n == 0 && mayMiss) {
 		return nil

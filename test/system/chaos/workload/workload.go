@@ -5,8 +5,9 @@
 //
 // Implement [Workload] in a new file, and add the type to [All]. Its clients make calls with [Client.Do],
 // which records them. Its checker receives these calls in start order, and must accept everything that
-// docs/guarantees.md allows, however slow the machine is, and no more. List its excuses in ../README.md.
-// Then plant a bug that only this checker can find; see the documentation of the chaos command.
+// docs/guarantees.md allows, however slow the machine is, and no more. Give each exception a comment that
+// starts with "Excuse:", and names the limit that permits it. Then plant a bug that only this checker can find; see the
+// documentation of the chaos command.
 package workload
 
 import (
