@@ -72,7 +72,7 @@ func (h history) dueAt(update call, faults []span) time.Time {
 	mayHaveBeenPending := due.After(update.end) && wasKilled && killedAt.Before(due)
 	// Excuse: the update failed because its process was killed, or that process was killed before the fault ended. Its
 	// invalidation may have died with the process, so it is due after a minute; see docs/guarantees.md#staleness and
-	// docs/limits.md#invalidations.
+	// docs/limits.md#pending-invalidations.
 	if update.failed || mayHaveBeenPending || due.After(latest) {
 		return latest
 	}

@@ -264,7 +264,7 @@ func (in *Injector) shutDown(node string, end func(node string) error, duringFau
 func mayTimeOut(err error, took time.Duration, duringFault bool) bool {
 	isTimeout := strings.Contains(err.Error(), context.DeadlineExceeded.Error())
 	// Excuse: Close and Leave may time out during another fault that is not a wrong clock, because invalidations or
-	// sole replicas are stuck; see docs/limits.md#invalidations and docs/partitioned-maps.md#guarantees.
+	// sole replicas are stuck; see docs/limits.md#pending-invalidations and docs/partitioned-maps.md#guarantees.
 	return isTimeout && took >= workload.CacheTimeout && duringFault
 }
 

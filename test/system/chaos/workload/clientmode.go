@@ -45,8 +45,8 @@ func judgeClient(run *Run, p *probes, write, read *Event) string {
 	entry := entryOf(read)
 	switch {
 	// Excuse: the node on the client's host was not in the reader's cluster, or a probe within a second of the call
-	// reported another cluster. A split brain can undo a removal; see docs/limits.md#invalidations. Harness: it does
-	// not see which member responded.
+	// reported another cluster. A split brain can undo a removal; see docs/limits.md#pending-invalidations. Harness: it
+	// does not see which member responded.
 	case !read.stayedIn(write.cluster()) || p.sawOtherCluster(write):
 		return excusedClientSplit
 	case p.caughtUp(write, read):

@@ -29,7 +29,7 @@ func (f *watchFacts) checkEmptyBatches(run *Run, segments []*segment, calls []*E
 		seen := f.lastSeen(base)
 		missed := only(calls, func(e *Event) bool { return e.From <= at && f.mayFollow(e, seen) })
 		// Excuse: a Clear may have followed the last write that the watcher saw. Watch signals that as a gap; see
-		// docs/limits.md#reads.
+		// docs/limits.md#watch.
 		wasCleared := slices.ContainsFunc(missed, func(e *Event) bool { return e.Call.Kind == call.Clear })
 		if !wasCleared && !f.mayOverflow(s, missed) && !wasReset(base, at, calls) && !mayBeOutageGap(run, s, calls) {
 			text := fmt.Sprintf("a watcher received an empty batch without a cause at %.3f s", at.Seconds())
@@ -61,14 +61,14 @@ func wasReset(s *segment, at time.Duration, calls []*Event) bool {
 		return isCollection && e.process() == s.start.process() && e.From >= at+maxResetDelay
 	})
 	// Excuse: since the previous empty batch, the node has received a snapshot, corrected its clock or changed its ID.
-	// Watch signals those as gaps; see docs/limits.md#reads. Harness: the snapshot of a partition counts too, and so
+	// Watch signals those as gaps; see docs/limits.md#watch. Harness: the snapshot of a partition counts too, and so
 	// does the lack of a later call that would show the cause.
 	return i < 0 || calls[i].Result.Resets != s.empty.Resets
 }
 
 // mayOverflow reports whether the writes that the watcher of s may have missed explain an overflow of its buffer.
 func (f *watchFacts) mayOverflow(s *segment, missed []*Event) bool {
-	// Excuse: the buffer may have overflowed; see docs/limits.md#reads. That takes minOverflowWrites or
+	// Excuse: the buffer may have overflowed; see docs/limits.md#watch. That takes minOverflowWrites or
 	// minOverflowBytes, or any write if the harness stalls the watcher. Harness: it does not see how full the buffer
 	// is.
 	if watchers[s.start.Call.Value].slow > 0 {

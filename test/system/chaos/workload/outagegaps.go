@@ -32,7 +32,7 @@ func mayBeOutageGap(run *Run, s *segment, calls []*Event) bool {
 		isWithin := outage.from < e.From && e.To < outage.to
 		return isWrite && isWithin && e.Result.Outcome == call.Done && e.process() == s.start.process()
 	}
-	// Excuse: a long outage causes gaps; see docs/limits.md#reads. Harness: it infers the outage from the writes.
+	// Excuse: a long outage causes gaps; see docs/limits.md#watch. Harness: it infers the outage from the writes.
 	return run.Faults.lingeringEffect(outage) >= Disruption && !slices.ContainsFunc(calls, reachedLeader)
 }
 
@@ -45,7 +45,7 @@ func checkOutageGaps(run *Run, segments []*segment, calls []*Event) *Violation {
 			isCollection := e.Call.Kind == call.Watch && e.Result.Outcome == call.Done && !e.Result.Unreadable
 			isCutOff := slices.Contains(o.Nodes, e.Node) && from <= e.To && e.To <= to
 			// Excuse: a node that is not Readable owes no empty batches, because gaps wait for local reads; see
-			// docs/limits.md#reads. Harness: it checks only the outages in which it cuts all links of a simulated node.
+			// docs/limits.md#watch. Harness: it checks only the outages in which it cuts all links of a simulated node.
 			if !isCollection || !isCutOff || !run.InProcess {
 				continue
 			}
@@ -64,7 +64,7 @@ func checkOutageGap(run *Run, outageStart time.Duration, received []time.Duratio
 		return nil
 	}
 	// Excuse: a batch may be late, because messages that were on their way may still arrive, and the watcher may be
-	// stalled. A new watcher gets maxOutageGap from its own start; see docs/limits.md#reads.
+	// stalled. A new watcher gets maxOutageGap from its own start; see docs/limits.md#watch.
 	delay := MaxDelay + watchers[collection.Call.Value].slow
 	start := max(outageStart, received[0])
 	if collection.To <= start+maxOutageGap+delay {

@@ -59,7 +59,7 @@ func (s *rowBounds) record(e *Event) {
 	s.unconfirmed[p] = slices.DeleteFunc(append(s.unconfirmed[p], e), func(earlier *Event) bool {
 		// Excuse: linearizable reads, reads with MaxStaleness and the final reads may ignore an invalidation until its
 		// process reports that nothing is pending. It may be pending, or die with its process; see
-		// docs/limits.md#invalidations.
+		// docs/limits.md#pending-invalidations.
 		if e.Result.Pending > 0 || (earlier != e && earlier.EndSeq > e.StartSeq) {
 			return earlier.Call.Kind == call.Pending
 		}
