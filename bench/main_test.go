@@ -32,12 +32,7 @@ func TestRunMeasuresAndWrites(t *testing.T) {
 	if code != exitOK {
 		t.Fatalf("exit code %d:\n%s", code, &stderr)
 	}
-	f, err := os.Open(path("r.json"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close()
-	r, err := report.Read(f)
+	r, err := report.ReadFile(path("r.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -225,16 +220,25 @@ func TestQueriesRunInChild(t *testing.T) {
 	}
 }
 
-// workOnCopies changes to a directory with copies of the given files, and returns their contents by path.
-func workOnCopies(t *testing.T, paths ...string) map[string]string {
-	dir := filepath.Join(t.TempDir(), "bench")
-	if err := os.Mkdir(dir, 0o700); err != nil {
-		t.Fatal(err)
+// workOnCopies changes to a directory with copies of the files that the recordings write, and returns their contents by
+// path.
+func workOnCopies(t *testing.T) map[string]string {
+	paths := []string{resultsPage, readmePage}
+	for _, rec := range recordings {
+		paths = append(paths, rec.jsonPath)
+		if rec.svgPath != "" {
+			paths = append(paths, rec.svgPath)
+		}
 	}
+	dir := filepath.Join(t.TempDir(), "bench")
 	contents := make(map[string]string)
 	for _, path := range paths {
 		contents[path] = readFile(t, path)
-		if err := os.WriteFile(filepath.Join(dir, path), []byte(contents[path]), 0o600); err != nil {
+		target := filepath.Join(dir, path)
+		if err := os.MkdirAll(filepath.Dir(target), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(target, []byte(contents[path]), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -264,19 +268,24 @@ func TestRecordingRewritesOnlyItsOwnResults(t *testing.T) {
 	r := &report.Report{Versions: map[string]string{"github.com/inelpandzic/imdgo": "new-commit"}}
 	for _, rec := range recordings {
 		t.Run(rec.flag, func(t *testing.T) {
-			before := workOnCopies(t, benchReadme, benchResults)
+			before := workOnCopies(t)
 			if err := writeFile(rec.jsonPath, r.JSON); err != nil {
 				t.Fatal(err)
 			}
 			redrawRecording(t, rec)
-			for path, old := range before {
+			for path, block := range map[string]report.Block{resultsPage: rec.block, readmePage: report.HeadlineBlock} {
 				text := readFile(t, path)
-				if strings.Count(text, "new-commit") != 1 {
-					t.Errorf("%s must name the new commit once:\n%s", path, text)
-				}
-				if rec.block.Replace(text, "") != rec.block.Replace(old, "") {
+				if block.Replace(text, "") != block.Replace(before[path], "") {
 					t.Errorf("%s has changed outside the block:\n%s", path, text)
 				}
+			}
+			if text := readFile(t, resultsPage); strings.Count(text, "new-commit") != 1 {
+				t.Errorf("%s must name the new commit once:\n%s", resultsPage, text)
+			}
+			hasChanged := readFile(t, readmePage) != before[readmePage]
+			hasHeadlines := rec.jsonPath == serviceJSON || rec.jsonPath == mainJSON
+			if hasChanged != hasHeadlines {
+				t.Errorf("%s has changed: %v, want %v", readmePage, hasChanged, hasHeadlines)
 			}
 		})
 	}
@@ -286,11 +295,7 @@ func TestRecordingRewritesOnlyItsOwnResults(t *testing.T) {
 func TestDocumentsShowTheCommittedNumbers(t *testing.T) {
 	for _, rec := range recordings {
 		t.Run(rec.flag, func(t *testing.T) {
-			paths := []string{rec.jsonPath, benchReadme, benchResults}
-			if rec.svgPath != "" {
-				paths = append(paths, rec.svgPath)
-			}
-			committed := workOnCopies(t, paths...)
+			committed := workOnCopies(t)
 			redrawRecording(t, rec)
 			for path, want := range committed {
 				if readFile(t, path) != want {

@@ -26,12 +26,11 @@ type settings struct {
 	inputPath    string     // path of a JSON report to render instead of measuring
 	jsonPath     string     // output path of the JSON report
 	markdownPath string     // output path of the full tables
-	summaryPath  string     // output path of the summary of a recording
 	svgPath      string     // output path of the chart
 	steps        []settings // the runs of a recording; nil for a single run
 
-	block   report.Block                // the part of the documents to replace
-	summary func(*report.Report) string // of a recording; nil for a single run
+	block           report.Block // the part of markdownPath to replace
+	writesHeadlines bool         // update the figures in the project's README too
 }
 
 // defaultCaches omits brokenCache.
@@ -109,7 +108,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	case *cases != "":
 		o.Cases = strings.Split(*cases, ",")
 		if caseErr := suite.CheckCases(*o); caseErr != nil {
-			err = errors.Join(err, fmt.Errorf("-cases: %w; README.md lists them", caseErr))
+			err = errors.Join(err, fmt.Errorf("-cases: %w; docs/benchmarks.md lists them", caseErr))
 		}
 	}
 	if err != nil {

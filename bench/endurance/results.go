@@ -178,7 +178,7 @@ func (r *results) diskPeaks() (early, late int64) {
 // judge adds the violations that the measurements show.
 func (r *results) judge() {
 	const (
-		uncounted       = 8 << 20 // "Not counted" in docs/design/limits.md, and this program's own heap
+		uncounted       = 8 << 20 // what docs/memory.md says is not counted, and this program's own heap
 		extraGoroutines = 20      // per node; idle workers come and go
 	)
 	require := func(holds bool, format string, args ...any) {

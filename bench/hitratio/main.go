@@ -10,7 +10,7 @@
 // The baseline is Belady's optimal offline policy.
 //
 // With -scenarios, it instead replays the traces through imdgo's state machine, with entries of different
-// sizes and with two maps in one memory budget. See README.md for the results.
+// sizes and with two maps in one memory budget. See docs/benchmarks.md for the results.
 package main
 
 import (

@@ -1,6 +1,6 @@
 // Command scale prints how the costs of a cache grow with its entries. Three processes fill a map, restart one at a
 // time, and invalidate a tag on half of the entries. It fails on an old value, a lost entry or a failed call. See
-// bench/README.md.
+// docs/benchmarks.md.
 package main
 
 import (

@@ -37,7 +37,7 @@ func (r *Report) callTables() []table {
 // callTable returns the table of the in-process workloads with the given prefixes.
 func (r *Report) callTable(title, caption string, prefixes ...string) table {
 	t := table{title: title, caption: caption,
-		header: []string{"", "", "1 CPU", "ratio", "2 CPUs", "ratio", "GC, 1 CPU", "allocations", "live heap"}}
+		header: []string{"", "", "1 CPU", "ratio", "2 CPUs", "ratio", "GC, 1 CPU", "allocations", "the cache's heap"}}
 	for _, prefix := range prefixes {
 		for _, one := range r.cases(prefix) {
 			workload, ok := strings.CutSuffix(one, "/1")

@@ -41,6 +41,14 @@ func Count(v float64) string {
 	return formatInt(math.Round(v/unit) * unit)
 }
 
+// countOrZero is like [Count], but writes zero without decimals, which sets it apart from a small fraction.
+func countOrZero(v float64) string {
+	if v == 0 {
+		return "0"
+	}
+	return Count(v)
+}
+
 // formatInt formats v as an integer with thousands separators.
 func formatInt(v float64) string {
 	if v < 0 {

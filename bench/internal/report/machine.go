@@ -46,9 +46,11 @@ func readField(path, name string) string {
 	return ""
 }
 
+func (m Machine) brief() string { return fmt.Sprintf("%s, %d cores", m.CPU, m.Cores) }
+
 // Describe returns a one-line description of the machine.
 func (m Machine) Describe() string {
-	text := fmt.Sprintf("%s, %d cores", m.CPU, m.Cores)
+	text := m.brief()
 	if m.Memory > 0 {
 		text += fmt.Sprintf(", %d GiB", m.Memory>>30)
 	}

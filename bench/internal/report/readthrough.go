@@ -22,12 +22,12 @@ var databaseWorkloads = []databaseWorkload{
 	{DatabasePrefix + "56x1", "56 % hits, one read, 1 ms query, loopback", false},
 }
 
-// readmeWorkloads are those that the project's README shows.
-var readmeWorkloads = databaseWorkloads[:2]
+// chartWorkloads are those that the chart shows.
+var chartWorkloads = databaseWorkloads[:2]
 
 const pubSubName = "otter-pubsub"
 
-// databaseCaches lists the caches that the project's README compares, with their labels.
+// databaseCaches lists the caches that the chart compares, with their labels.
 var databaseCaches = []struct{ name, label string }{
 	{imdgoName, imdgoName},
 	{pubSubName, "otter with pub/sub"},

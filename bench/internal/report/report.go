@@ -3,7 +3,9 @@ package report
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
+	"os"
 	"slices"
 	"time"
 )
@@ -147,4 +149,18 @@ func (r *Report) JSON(w io.Writer) error {
 func Read(in io.Reader) (*Report, error) {
 	r := new(Report)
 	return r, json.NewDecoder(in).Decode(r)
+}
+
+// ReadFile is like [Read], for the file at path.
+func ReadFile(path string) (*Report, error) {
+	in, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	r, err := Read(in)
+	if err != nil {
+		return nil, fmt.Errorf("reading %s: %w", path, err)
+	}
+	return r, nil
 }

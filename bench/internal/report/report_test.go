@@ -157,67 +157,37 @@ func TestServiceShowsRangesAndEveryStaleRead(t *testing.T) {
 	}
 }
 
-func TestServiceSummary(t *testing.T) {
-	const name = DatabasePrefix + "99x1-hot"
-	r := &Report{Versions: map[string]string{"github.com/inelpandzic/imdgo": "abc123"}}
-	for _, busy := range []float64{20, 41, 30} {
-		r.Add(name, imdgoName, Mean, 620e3)
-		r.Add(name, imdgoName, P99, 12.5e6)
-		r.Add(name, imdgoName, CPUPerOp, 417e3)
-		r.Add(name, imdgoName, UpdateTime, 3e6)
-		r.Add(name, imdgoName, Reads, 1000)
-		r.Add(name, imdgoName, StaleReads, 1)
-		r.Add(name, "redis", BusyPercent, busy)
-		r.Add("idle", "imdgo-secret", CorePercent, 2.7)
-	}
-	got := ServiceSummary(r)
-	for _, want := range []string{"| stale reads of 3,000 | 3 | (not measured) |", "| mean read, ms | 0.62 |",
-		"| p99 read, ms | 12.5 |", "| mean update, ms | 3.00 |", "| CPU time per request, ms | 0.42 |", "of 3 rounds",
-		"commit abc123", "at most 41 % busy", "0.90 % of a core"} {
-		if !strings.Contains(got, want) {
-			t.Errorf("the summary lacks %q:\n%s", want, got)
-		}
+func TestMarkdownNamesEachWorkloadOnce(t *testing.T) {
+	writes := table{header: []string{"where", "callers", "", "p50"}, rows: [][]string{
+		{"leader", "1", "etcd", "5"},
+		{"leader", "1", "nats", "5"},
+		{"leader", "512", "etcd", "5"},
+	}}
+	var got strings.Builder
+	writes.markdown(&got)
+	want := "| leader | 1 | etcd | 5 |\n|  |  | nats | 5 |\n| leader | 512 | etcd | 5 |\n"
+	if !strings.HasSuffix(got.String(), want) {
+		t.Errorf("got\n%swant the rows\n%s", &got, want)
 	}
 }
 
-func TestFaultSummaryShowsTheWorstRound(t *testing.T) {
-	r := new(Report)
-	add := func(fault, cache string, longest time.Duration, stillStale, extra float64) {
-		r.Add(FaultCase+"/"+fault, cache, LongestStale, float64(longest))
-		r.Add(FaultCase+"/"+fault, cache, StillStale, stillStale)
-		r.Add(FaultCase+"/"+fault, cache, ExtraQueries, extra)
+func TestHeadlinesCombineTwoReports(t *testing.T) {
+	service := &Report{Machine: Machine{CPU: "one CPU", Cores: 2}}
+	for i, w := range databaseWorkloads {
+		service.Add(w.name, imdgoName, QueriesPerRead, float64(50+i))
+		service.Add(w.name, pubSubName, QueriesPerRead, 100)
 	}
-	for round, longest := range []time.Duration{40 * time.Second, 58 * time.Second, 50 * time.Second} {
-		add("join", imdgoName, 0, 0, 0)
-		add("join", pubSubName, time.Duration(round)*time.Millisecond, 1, 0)
-		add("writer", imdgoName, longest, 0, float64(100*round))
-		add("writer", pubSubName, 70*time.Second, 1, -123)
-	}
-	got := FaultSummary(r)
-	for _, want := range []string{"| not stale<br>0 extra queries | stale for 2 ms<br>0 extra queries |",
-		"| stale for 58 s<br>100 extra queries | **still stale** after 70 s<br>-123 extra queries |", "of 3 rounds"} {
-		if !strings.Contains(got, want) {
-			t.Errorf("the summary lacks %q:\n%s", want, got)
-		}
-	}
-}
+	service.Add(databaseWorkloads[0].name, imdgoName, Reads, 20_000)
+	service.Add(databaseWorkloads[0].name, imdgoName, StaleReads, 1)
+	main := &Report{Machine: Machine{CPU: "another", Cores: 4}}
+	main.Add("single/miss/1", imdgoName, Time, 50e3)
+	main.Add("single/miss/1", referenceCache, Time, 1500)
 
-func TestSummaryCountsTheRoundsOfWhatItShows(t *testing.T) {
-	r := new(Report)
-	for _, step := range []struct {
-		system string
-		rounds int
-		want   string
-	}{
-		{imdgoName, 10, "of 10 rounds"},
-		{"etcd", 2, "of 10 rounds"}, // not in the summary
-		{"redis", 3, "of 3 to 10 rounds"},
-	} {
-		for range step.rounds {
-			r.Add("set/leader/1", step.system, P50, 1e5)
-		}
-		if got := Summary(r); !strings.Contains(got, step.want) {
-			t.Errorf("with %s, the summary lacks %q:\n%s", step.system, step.want, got)
+	got := strings.ReplaceAll(Headlines(service, main), "\n", " ")
+	for _, want := range []string{"| 0.05 | (not measured) |", "| 50.0 µs | 1.50 µs |", "45 to 50 % fewer",
+		"one CPU, 2 cores", "another, 4 cores"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the headlines lack %q:\n%s", want, got)
 		}
 	}
 }

@@ -48,23 +48,17 @@ func (r *Report) panels() []panel {
 		return func(name, cache string) (float64, bool) { return r.Lookup(name, cache, m) }
 	}
 	milliseconds := func(ns float64) string { return threeDigits(ns/1e6) + " ms" }
-	count := func(v float64) string {
-		if v == 0 {
-			return "0"
-		}
-		return Count(v)
-	}
 	return []panel{
 		{"Reads", "mean latency", median(Mean), milliseconds, false},
-		{"Stale reads", "per 1,000 reads", r.stalePerThousand, count, true},
-		{"Queries", "per 1,000 reads", median(QueriesPerRead), count, false},
+		{"Stale reads", "per 1,000 reads", r.stalePerThousand, countOrZero, true},
+		{"Queries", "per 1,000 reads", median(QueriesPerRead), countOrZero, false},
 		{"Updates", "mean latency", median(UpdateTime), milliseconds, false},
 	}
 }
 
 // SVG draws a bar chart of the service with a database: a row per workload, and a panel per metric.
 func SVG(w io.Writer, r *Report) error {
-	height := groupsTop + len(readmeWorkloads)*groupHeight + 8
+	height := groupsTop + len(chartWorkloads)*groupHeight + 8
 	out := bufio.NewWriter(w)
 	fmt.Fprintf(out, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" width="%[1]d" height="%[2]d" `+
 		`role="img">`+"\n<title>%s</title>\n<style>%s</style>\n", width, height, chartTitle, style)
@@ -76,7 +70,7 @@ func SVG(w io.Writer, r *Report) error {
 		label(out, panelsLeft+i*panelWidth, groupsTop-26, "h2 text", p.title)
 		label(out, panelsLeft+i*panelWidth, groupsTop-9, "soft", p.unit)
 	}
-	for row, workload := range readmeWorkloads {
+	for row, workload := range chartWorkloads {
 		y := groupsTop + row*groupHeight
 		fmt.Fprintf(out, `<path class="rule" d="M%d %d.5h%d"/>`+"\n", margin, y, width-2*margin)
 		top := y + 10

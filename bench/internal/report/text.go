@@ -74,7 +74,7 @@ func (r *Report) formatVersions() string {
 	return strings.Join(text, ", ")
 }
 
-// Markdown writes the report's tables for a README.
+// Markdown writes the report's tables for a document.
 func Markdown(w io.Writer, r *Report) error {
 	out := bufio.NewWriter(w)
 	fmt.Fprintf(out, "From one run of `%s` on %s, %s (it took %s).\n", r.Command, r.Start.Format("2 January 2006"),
@@ -102,7 +102,12 @@ func Markdown(w io.Writer, r *Report) error {
 
 func (t table) markdown(w io.Writer) {
 	fmt.Fprintf(w, "| %s |\n|%s\n", strings.Join(t.header, " | "), strings.Repeat("---|", len(t.header)))
-	for _, row := range t.rows {
+	// The cells that name a row's workload come before its system, whose column has no heading.
+	labels := 1 + slices.Index(t.header[1:], "")
+	for i, row := range t.rows {
+		if i > 0 && slices.Equal(row[:labels], t.rows[i-1][:labels]) {
+			row = slices.Concat(make([]string, labels), row[labels:])
+		}
 		fmt.Fprintf(w, "| %s |\n", strings.Join(bold(row), " | "))
 	}
 }
