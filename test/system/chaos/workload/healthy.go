@@ -83,7 +83,7 @@ func judgeHealth(run *Run, p *probes, write, read *Event) string {
 	entry := entryOf(read)
 	isHealthy := func(on process) bool { return wasHealthy(run, p, on, write, entry) }
 	// Excuse: the caller's own node may serve the old value once it has changed clusters. A split brain can undo a
-	// removal; see docs/limits.md#invalidations.
+	// removal; see docs/limits.md#pending-invalidations.
 	isOneCluster := write.stayedIn(write.cluster()) && read.stayedIn(write.cluster())
 	switch {
 	case isInvalidation(write) && read.process() == write.process() && isOneCluster: // it takes effect immediately
