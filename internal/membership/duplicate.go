@@ -25,7 +25,12 @@ import (
 // alone.
 //
 // A node with a data directory never drops its data because of a DNS record. It stays in its cluster and
-// keeps contacting the duplicate, which prevents the duplicate from bootstrapping.
+// keeps contacting the duplicate, which prevents the duplicate from bootstrapping. Nor does it take another
+// name: the directory belongs to its name, so the node would start empty, and may have held the last copy.
+//
+// A duplicate does not rejoin under its IP address. If the names have moved to new machines, the old ones would
+// receive votes and partitions just before they are turned off. Nor does it fail its probes because a seed has a
+// quorum. If the names move before the load balancer does, no instance that receives traffic would be ready.
 
 // addressCheckInterval is how often this node checks which process its address resolves to. It checks more
 // often if a duplicate is known or could bootstrap alone.

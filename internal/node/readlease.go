@@ -17,7 +17,8 @@ const (
 	leaseRetryInterval = 50 * time.Millisecond
 	// maxPreciseLease is the longest lease for which IsCurrent always reads the system clock. When a paused process
 	// resumes, the coarse clock is behind by the whole pause until its next tick. A longer lease relies on that clock
-	// during its first half, so only a pause of more than the other half can break the bound.
+	// during its first half, so only a pause of more than the other half can break the bound. Such a bound
+	// usually serves to avoid reloads, and should not slow down hits.
 	maxPreciseLease = time.Minute
 )
 

@@ -3,6 +3,8 @@
 // A panic in any goroutine terminates the process, so all of imdgo's goroutines are started through this
 // package. If one panics, the node stops, and the application continues without the cache.
 //
+// Raft's own goroutines are out of reach; see raftrpc/workarounds.go.
+//
 // The fail parameters stop the node. They must not block, and only the first call has an effect. If fail is
 // nil, as in unit tests, the panic propagates.
 package panics

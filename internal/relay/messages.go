@@ -1,7 +1,17 @@
 // Package relay takes the removals of a client, which is not a member, to a member that commits them.
 //
-// A connection carries one request and its response, so neither side keeps any state between calls. Each is a four-byte
-// length, big endian, followed by MessagePack. docs/design/clients.md gives the reasons.
+// A connection carries one request and its response. Each is a four-byte length, big endian, followed by MessagePack.
+// A client therefore has no goroutine or socket between calls, and a member has nothing to clean up after one. The
+// price is a handshake per call. A call that exceeds the limits of a [Request] is split, and is not atomic.
+//
+// A client dials only its seeds, so it fails while all of them are down, even if other members keep the cluster
+// running. It asks DNS again only after it has tried every address. A member responds with an error if it has no
+// leader, or closes or loses its leader while it waits for the others. The client then tries the next address.
+//
+// A client's seeds are not compared with the members', because it may dial a port forward. Only the secret or the
+// certificates, and the cluster name, keep it from the wrong cluster.
+//
+// docs/design/freshness.md tells how a member commits the removals.
 package relay
 
 import (

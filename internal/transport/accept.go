@@ -132,8 +132,9 @@ func (p *Port) admit(c *conn, pre preamble, info *ConnInfo) Rejection {
 }
 
 // Verify checks that the remote node's certificate is valid for addr, the address that the node claims.
-// Without this check, a node with any valid certificate could impersonate any other node. The check is
-// skipped if the tls.Config has ClientCAs that differ from its RootCAs.
+// Without this check, a node with any valid certificate could impersonate any other node. Both sides check,
+// because only one of them dials. The check is skipped if the tls.Config has ClientCAs that differ from its
+// RootCAs.
 func (p *Port) Verify(nc net.Conn, addr string) error {
 	err := p.cfg.TLS.verify(nc.(*conn), addr)
 	if err != nil {

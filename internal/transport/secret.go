@@ -40,6 +40,9 @@ var errSecretMismatch = errors.New("the two nodes have no secret in common: use 
 // several secrets, the node's certificate must be valid for peers that know only one of them, so each CA
 // signs the same per-process intermediate key, which in turn signs the certificate. The CAs do not sign each
 // other, because an attacker who stole a retired secret could use such a signature forever.
+//
+// Everything else is the code for certificates. A custom proof, such as an HMAC, would need InsecureSkipVerify and an
+// audit. Any client can test guesses offline, so short secrets are rejected, and deriving the key is slow.
 func NewSecret(secrets ...string) (*TLS, error) { return newSecret(secretRounds, secrets) }
 
 func newSecret(rounds int, secrets []string) (*TLS, error) {

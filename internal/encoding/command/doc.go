@@ -2,8 +2,8 @@
 // the result of each operation. It also defines the reasons for which a leader rejects a batch.
 //
 // One Raft entry holds batches from one or more nodes. The codec is hand-written, because each write is
-// decoded on every node. Encoding and decoding a Set take 19 and 57 ns, against 155 and 186 ns with
-// MessagePack's low-level calls.
+// decoded on every node, and even MessagePack's low-level calls are several times slower. BenchmarkEncodeSet and
+// BenchmarkDecodeSet time this codec.
 //
 //	entry    = protocol timestamp wallTime count decision* count batch*
 //	decision = kind count                             (expire)

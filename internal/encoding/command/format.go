@@ -57,7 +57,9 @@ func (f Format) SharesSchema(other Format) bool {
 }
 
 // CanRead reports whether a map of format f may serve a stored value. A map with a TagsFunc requires the mark,
-// because an invalidation of its tags would miss any other value.
+// because an invalidation of its tags would miss any other value. The mark is separate from the schema version, so
+// that an explicit version cannot bypass it. It is checked in one direction only, so that a release without tags keeps
+// its hits.
 func (f Format) CanRead(stored Format) bool { return f&^stored&marked == 0 && f.SharesSchema(stored) }
 
 // Ignores reports whether a stored value is absent for a map of format f, because it lacks only the mark. The map may

@@ -289,6 +289,9 @@ func (s *survey) deadVoters(match func(VoterHealth) bool) (dead []transport.Node
 }
 
 // isDispensable reports whether survivors that hold all acknowledged writes may continue without a silent voter.
+//
+// It is not enough that the survivors include the seeds. While the list changes, a and b may use the old one, and c and
+// d the new, so both halves would recover.
 func (s *survey) isDispensable(v VoterHealth) bool {
 	if s.hasLostAddress(v) || s.isNonSeed(v) {
 		return true
@@ -299,6 +302,12 @@ func (s *survey) isDispensable(v VoterHealth) bool {
 }
 
 // isGone reports whether the survivors may drop their data for lack of a silent voter.
+//
+// Silence alone is no proof of death, however long it lasts: the only seed may be isolated, and would start over while
+// x and y continue. Nor may a majority of the seeds a, b and c start over because only non-seed voters are missing.
+// Suppose that b, c and x vote, and that b restarts, partitioned with a from the others. a and b would bootstrap while
+// c and x continue. It is not even enough that all seeds respond. If a, b, c and x vote, a and b restart, x recovers,
+// and c dies, then a and b would bootstrap, unaware of x.
 func (s *survey) isGone(v VoterHealth) bool {
 	switch {
 	case s.cfg.Durable: // it may return with the data

@@ -50,6 +50,11 @@ type Change struct {
 // voter. Voters are spread over as many zones as possible, so that the cluster survives the loss of a zone.
 // To replace a voter, its successor is promoted first.
 //
+// Suppose that a, b and c are seeds, and that x, which is not, is promoted while a restarts. If x dies before a has
+// rejoined, two of four voters are missing forever. Removing dead voters immediately would not help, because b and x
+// can die together, which leaves no leader. And if b restarts, partitioned with a from c and x, then a and b bootstrap
+// while c and x continue.
+//
 // While a voter is unresponsive, no live voter is demoted, because the quorum may need it. Once the
 // unresponsive voter is dead, replacing it takes precedence over all other changes.
 func (p VoterPolicy) Next(members []Member) Change {

@@ -11,7 +11,7 @@ import (
 // votes. All groups of the process share it.
 //
 // Raft identifies a voter by its address, but a process that restarts without its log has forgotten its
-// votes, and grants its vote to any candidate. In one experiment, that lost 10 of 10 acknowledged writes.
+// votes, and grants its vote to any candidate. That can lose acknowledged writes.
 // To prevent this, each start without a data directory creates a new incarnation, identified by a random
 // number that is part of the node's ID. To the other members it is a new node, which must join the cluster.
 type Identity struct {

@@ -28,8 +28,8 @@ type partitionRole struct {
 const (
 	// partitionRaftTimeout is the value of all Raft timeouts in partition groups. It is so long that it
 	// effectively disables heartbeats and election timers; the membership layer detects the loss of a
-	// leader or a quorum instead. With the metadata group's timeouts, 64 idle groups on three nodes used
-	// 18% of a core.
+	// leader or a quorum instead. With the metadata group's timeouts, dozens of idle groups would keep
+	// the processor busy.
 	partitionRaftTimeout = time.Minute
 	// partitionCommitNoticeDelay is how long the queue of a partition must stay empty before the followers are
 	// sent a separate notice of the last commit. The next append carries the commit index anyway.

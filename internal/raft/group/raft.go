@@ -169,6 +169,7 @@ func (v *Voting) intercept(message any) (raft.RPCResponse, bool) {
 
 // onRejected is called after Raft rejected a vote request. If the candidate's log is less up to date
 // than the local one, and its election may still be open, it calls [Membership.RejectedStaleCandidate].
+// So if the candidate has missed a whole term, the other voters wait for their timers.
 func (v *Voting) onRejected(req *raft.RequestVoteRequest) {
 	var last raft.Log
 	if err := v.replica.log.GetLog(v.replica.raft.LastIndex(), &last); err != nil {

@@ -199,7 +199,7 @@ var errNotConfirmed = errors.New("leadership not confirmed by a quorum")
 // The leader records its commit index, and then requests the other voters' terms. If a quorum is still in
 // the leader's term, no other leader existed when they responded, so no write beyond the commit index can
 // have been acknowledged. Raft's VerifyLeader is not sufficient: it accepts responses to heartbeats sent
-// before the read, and allowed stale reads in 7 of 16 trials. The commit index must belong to the current
+// before the read, and so allows stale reads. The commit index must belong to the current
 // term, because until then a new leader may not know which earlier entries are committed.
 //
 // A node that is elected right after a restart does not know the cluster time until it has queried the

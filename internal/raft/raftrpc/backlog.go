@@ -23,6 +23,10 @@ type LogReader interface {
 // In a pipeline, Raft sends one request per new entry or timeout, however many entries the follower lacks. After
 // a burst of writes, a follower would catch up by about a hundred entries per second. So the transport sends the
 // remaining entries itself. Raft continues after them, because it inspects a request once it has been sent.
+// Prompting Raft with barriers instead would add entries to every member's log.
+//
+// A follower thus receives pipelineDepth full messages per round trip. After a snapshot or a long disconnection, it
+// receives one per round trip until Raft resumes its pipeline.
 type backlog struct {
 	cfg      *Config
 	follower transport.NodeID

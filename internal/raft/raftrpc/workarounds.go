@@ -14,12 +14,38 @@ import (
 // go.mod requires, to 1.8.0, the newest one in test/compat. A workaround can be removed once go.mod requires a release
 // that it does not list.
 //
-// Five more defects of raft 1.7.1 to 1.8.0 are avoided by the design of a whole component:
-//   - The heartbeat handler races with the main loop (hashicorp/raft#695); see heartbeat.go.
-//   - A pipeline deadlocks after a rejection (#611, #612); see pipeline.go.
+// More defects of raft 1.7.1 to 1.8.0 are avoided by the design of a whole component. The numbers are those of the
+// reports in hashicorp/raft, and there may be others.
+//   - The heartbeat handler races with the main loop, and logs diverge (#695); see heartbeat.go and
+//     TestHeartbeatOvertakesBatch.
+//   - A pipeline deadlocks after a rejection (#611, #612); see pipeline.go and TestRejectedPipelineDoesNotHang.
 //   - A pipeline does not send a lagging follower's backlog; see backlog.go.
-//   - A leadership transfer can block writes forever (#696); see group/leadership.go.
-//   - A snapshot is installed even if it is older than the log (#697); see checkSnapshot in group/install.go.
+//   - A leadership transfer can block writes forever (#696); see group/leadership.go and
+//     TestLeadershipTransferToLaggingVoter.
+//   - A leader with a hung disk prevents elections (#503); see stallDetector in group/leadership.go, and
+//     TestSlowDiskDeposesOnlyAStalledLeader.
+//   - A snapshot is installed even if it is older than the log (#697); see checkSnapshot in group/install.go, and
+//     TestSnapshotOlderThanLogIsNotInstalled.
+//   - Apply hangs during a shutdown (#498), so the proposer stops first; see
+//     TestCloseStopsAllGoroutinesAndFailsPendingWrites.
+//   - Falling back to an older snapshot panics (#85), so New reports the gap; see
+//     TestLoadRejectsCorruptOrMissingSnapshot.
+//   - Raft finds no log entry after a compaction (#86), so one is always kept; see TestDurableRandomOperations.
+//
+// These defects remain:
+//   - A deposed leader with a hung disk keeps its lease (#667). It reports the wrong role, but serves no stale
+//     linearizable read; see TestSlowDiskDeposesOnlyAStalledLeader.
+//   - Nothing bars a node that cannot write from being elected again (#614), although that does not happen in
+//     TestLeaderDiskIsFull.
+//   - A leader steps down needlessly after 1 s without a quorum (#634, #652). That costs an election, and no data; see
+//     TestIsolatedLeaderStepsDown.
+//
+// A panic on one of Raft's own goroutines cannot be recovered, so those that input can reach are prevented:
+//   - A configuration cannot be decoded, or an entry has an unknown type; see validate.go.
+//   - A committed entry is missing from the log; see NormalizeAppend.
+//   - A read of the log or a write of the term fails. Package logstore stops the node first.
+//   - A read of the log panics; see CloseForPlaceholder.
+//   - The log is unreadable at startup, which is returned as an error.
 
 // NormalizeAppend rewrites an append so that Raft handles it as section 5.3 of the Raft paper requires. lastApplied
 // returns the position of the last entry that the state machine has applied.
@@ -108,7 +134,8 @@ func isPlaceholder(entry *raft.Log) bool { return entry.Type == raft.LogNoop && 
 // Raft writes the term first (hashicorp/raft#661). After a crash or a failed write in between, the stored
 // record would say that this node voted for the previous candidate in the new term, and Raft would grant
 // that candidate's request without comparing logs. In the opposite order, only the record for a past term
-// is wrong, which is harmless because Raft rejects all requests from past terms.
+// is wrong, which is harmless because Raft rejects all requests from past terms. See
+// TestInterruptedVoteElectsNoStaleCandidate.
 //
 // Affects raft 1.7.1 to 1.8.0.
 func OrderVotes(s raft.StableStore) raft.StableStore { return &orderedVotes{StableStore: s} }

@@ -15,6 +15,10 @@ import (
 // A frame that has been written still delays later ones while it waits in the buffers of the kernel
 // and the network. So the receiver acknowledges each typeLarge and typeFragment frame with a
 // typeAck, and the sender limits the unacknowledged bytes to a window.
+//
+// The window adapts only after the fact, so a large write can still cause an election: on a link that is both slow
+// and long, or on one that suddenly becomes much slower. It can also take maxIdleRTTAge to adapt to a longer route.
+// And if writes saturate a slow link to many followers for longer than that, their windows can grow too large.
 const (
 	// maxUnfragmented is the size of the largest stream request that is never fragmented. At 1 MB/s,
 	// a request of MaxBody bytes to two followers would delay their heartbeats beyond the leader's lease.
@@ -40,7 +44,8 @@ const (
 	bypassPerWindow = 4
 	// probeInterval is how often the round-trip time is measured again while the window is at its minimum.
 	probeInterval = time.Second
-	// maxIdleRTTAge is how long the duration of a request serves as an upper bound of the round-trip time.
+	// maxIdleRTTAge is how long the duration of a request serves as an upper bound of the round-trip time. A probe
+	// needs that bound, because it includes the wait behind other connections.
 	maxIdleRTTAge = 5 * time.Second
 	// A link that has just delivered fastRate bytes per second earns a credit of maxWindow bytes, which expires
 	// after maxQueueDelay. Requests no larger than a full fragment use it to skip fragmentation, whose extra

@@ -19,7 +19,7 @@ const headerSize = 16
 
 // MaxBody is the maximum size of a frame's body, and so of a call, a notification or a response. [Stream]
 // requests can be larger, because they are fragmented. At 25 Mbit/s, a frame of this size delays the next one
-// by 0.1 s.
+// by 0.1 s. Much larger frames would delay heartbeats enough to depose the leader.
 const MaxBody = 300 << 10
 
 // frameType identifies the type of a frame. The values are part of the wire protocol: append new ones, and
