@@ -16,7 +16,13 @@ import (
 //
 // But the job keeps contacting a member, which therefore knows of this outsider. That member stops checking in, so all
 // members reload once a minute. If the outsider joins, it brings its pending invalidations. If it exits instead, the
-// member ends a gap before it checks in again; see package checkin.
+// member ends a gap before it checks in again; see package checkin. A gap every minute instead would double the bound,
+// and discard the running loads each time. Relaying the outsider's invalidations could end the sessions of another
+// deployment.
+//
+// A contact is a membership request, a request to dial back, or a duplicate's check of its address. Other connections
+// do not count, because another cluster may be looking for a dead member whose IP address this node has taken. Such a
+// cluster can still cause reloads if it has the same secret, and keeps asking in vain to be dialed back.
 
 const (
 	// minVisit is how long a process must keep making contact before its exit leaves a gap. A node that joins or leaves
