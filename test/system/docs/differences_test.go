@@ -20,7 +20,7 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
-// These tests check docs/migration/differences.md, and what the guides say about other caches.
+// These tests check what the migration guides say about other caches, and about what differs in imdgo.
 
 func verify(t *testing.T, text string, holds bool) {
 	t.Helper()

@@ -10,18 +10,16 @@ import (
 
 var sqlBlock = regexp.MustCompile("(?ms)^```sql\n(.*?)^```$")
 
-// TestPostgreSQLRecipe runs the tests in testdata/postgresql on the page's trigger and listener, and on the
-// guides' way to write a row.
+// TestPostgreSQLRecipe runs the tests in testdata/postgresql on the page's trigger and listener, and on a
+// service that writes a row as the pages do.
 func TestPostgreSQLRecipe(t *testing.T) {
-	page := read(t, root+"/docs/postgresql.md")
+	const page = "docs/postgresql.md"
 	m := newModule(t)
-	m.addFile("postgresql/listen.go", block.FindStringSubmatch(page)[1])
-	services := block.FindAllStringSubmatch(read(t, root+"/docs/migration/ristretto-otter.md"), -1)
-	m.addFile("postgresql/profiles.go", services[len(services)-1][1])
-	m.write("postgresql/trigger.sql", sqlBlock.FindStringSubmatch(page)[1])
+	m.addFile("postgresql/listen.go", blockWith(t, page, "func listen("))
+	m.write("postgresql/trigger.sql", sqlBlock.FindStringSubmatch(read(t, root+"/"+page))[1])
 	for _, name := range []string{"listen_test.go", "settings_test.go", "write_test.go", "service_test.go",
-		"proxy_test.go"} {
-		m.write("postgresql/"+name, read(t, "testdata/postgresql/"+name))
+		"proxy_test.go", "profiles_test.go"} {
+		m.addTestdata("postgresql", "postgresql/"+name)
 	}
 	// Several tests mostly wait for the listener's timeouts.
 	out, err := m.run("test", "-vet=off", "-count=1", "-parallel=8", "-v", "./postgresql")

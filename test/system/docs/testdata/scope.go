@@ -60,6 +60,7 @@ var (
 	readProfile          func(context.Context, string) (*Profile, error)
 	renderPage           func(context.Context, string) (Page, error)
 	compileRules         func(iter.Seq2[string, bool])
+	updatePrice          func(context.Context, string, int) error
 	updateUsers          func(context.Context, []string) error
 	updateProduct        func(context.Context, string) error
 	queryRevoked         func(context.Context, string) (bool, error)
@@ -71,16 +72,9 @@ var (
 var (
 	w             http.ResponseWriter
 	req           *http.Request
-	server        *http.Server
 	sessions      *imdgo.Map[string, Session]
 	background    sync.WaitGroup
 	maxReplicaLag time.Duration
-)
-
-// The README.
-var (
-	queryPrice  func(context.Context, string) (int, error)
-	updatePrice func(context.Context, string, int) error
 )
 
 // The old caches.

@@ -1,4 +1,4 @@
-// These tests run the services of the migration guides.
+// These tests run the services of the pages.
 package docs
 
 import (
@@ -14,13 +14,10 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/contrib/cachestore"
 	"github.com/inelpandzic/imdgo/imdgotest"
-	newcache "github.com/inelpandzic/imdgo/test/system/docs/cache-interface/after"
-	oldcache "github.com/inelpandzic/imdgo/test/system/docs/cache-interface/before"
-	newlogins "github.com/inelpandzic/imdgo/test/system/docs/go-cache/after"
-	newthumbnails "github.com/inelpandzic/imdgo/test/system/docs/groupcache/after"
-	newcarts "github.com/inelpandzic/imdgo/test/system/docs/redis/after"
-	newprofiles "github.com/inelpandzic/imdgo/test/system/docs/ristretto-otter/after"
-	oldprofiles "github.com/inelpandzic/imdgo/test/system/docs/ristretto-otter/before"
+	oldcache "github.com/inelpandzic/imdgo/test/system/docs/cached"
+	newcache "github.com/inelpandzic/imdgo/test/system/docs/cached2"
+	"github.com/inelpandzic/imdgo/test/system/docs/cart"
+	"github.com/inelpandzic/imdgo/test/system/docs/newlogins"
 )
 
 var ctx = context.Background()
@@ -53,27 +50,6 @@ func instances[S any](t *testing.T, start func(*imdgo.Cache) (S, error), test fu
 
 // settle lets all writes reach all instances, in fake time.
 func settle() { time.Sleep(100 * time.Millisecond) }
-
-// row is a database with one row.
-type row[V any] struct {
-	mu    sync.Mutex
-	value V
-	loads int
-}
-
-func (r *row[V]) Load(context.Context, string) (V, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.loads++
-	return r.value, nil
-}
-
-func (r *row[V]) Save(_ context.Context, _ string, value V) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.value = value
-	return nil
-}
 
 func TestLogins(t *testing.T) {
 	instances(t, newlogins.NewLogins, func(t *testing.T, a, b *newlogins.Logins) {
@@ -109,73 +85,38 @@ func TestInventedNamesTakeNoMemory(t *testing.T) {
 	})
 }
 
-type profiles[P any] struct{ row[*P] }
+type sessions = imdgo.Map[string, cart.Session]
 
-func (db *profiles[P]) Save(ctx context.Context, id string, p P) error {
-	return db.row.Save(ctx, id, &p)
+func openSessions(cache *imdgo.Cache) (*sessions, error) {
+	return imdgo.OpenMap[string, cart.Session](cache, "sessions", imdgo.Authoritative())
 }
 
-func TestProfiles(t *testing.T) {
-	old := new(profiles[oldprofiles.Profile])
-	a, b := must(oldprofiles.NewProfiles(old)), must(oldprofiles.NewProfiles(old))
-	must(b.Get(ctx, "ada"))
-	check(a.Save(ctx, "ada", oldprofiles.Profile{Name: "Ada"}))
-	want(t, "on the same instance", must(a.Get(ctx, "ada")), "&{Ada}")
-	want(t, "on the other instance before", must(b.Get(ctx, "ada")), "<nil>")
-
-	db := new(profiles[newprofiles.Profile])
-	start := func(c *imdgo.Cache) (*newprofiles.Profiles, error) { return newprofiles.NewProfiles(c, db) }
-	instances(t, start, func(t *testing.T, a, b *newprofiles.Profiles) {
-		want(t, "a missing profile", must(a.Get(ctx, "ada")), "<nil>")
-		want(t, "a missing profile", must(b.Get(ctx, "ada")), "<nil>")
-		want(t, "loads", db.loads, 1)
-		check(a.Save(ctx, "ada", newprofiles.Profile{Name: "Ada"}))
-		settle()
-		want(t, "on the other instance after", must(b.Get(ctx, "ada")), "&{Ada}")
-	})
-}
-
-func TestThumbnails(t *testing.T) {
-	picture := &row[[]byte]{value: []byte{2}}
-	start := func(c *imdgo.Cache) (*newthumbnails.Thumbnails, error) {
-		return newthumbnails.NewThumbnails(c, picture.Load)
-	}
-	instances(t, start, func(t *testing.T, a, b *newthumbnails.Thumbnails) {
-		want(t, "the picture", must(a.Get(ctx, "cat")), "[2]")
-		want(t, "the picture", must(b.Get(ctx, "cat")), "[2]")
-		want(t, "loads", picture.loads, 1)
-		picture.value = []byte{3}
-		check(a.Changed(ctx, "cat"))
-		settle()
-		want(t, "the new picture", must(b.Get(ctx, "cat")), "[3]")
-	})
-}
-
-func TestCarts(t *testing.T) {
-	type carts interface {
-		Add(ctx context.Context, user, item string) error
-	}
-	fill := func(instances ...carts) {
+func TestCartKeepsConcurrentChanges(t *testing.T) {
+	instances(t, openSessions, func(t *testing.T, a, b *sessions) {
+		check(a.Set(ctx, "ada", cart.Session{}))
 		var requests sync.WaitGroup
-		for i := range 10 {
-			requests.Go(func() { check(instances[i%len(instances)].Add(ctx, "ada", "tea")) })
+		for range 5 {
+			requests.Go(func() { must(cart.Add(ctx, a, "ada", "tea")) })
+			requests.Go(func() { must(cart.Add(ctx, b, "ada", "tea")) })
 		}
 		requests.Wait()
-	}
-	instances(t, newcarts.NewCarts, func(t *testing.T, a, b *newcarts.Carts) {
-		fill(a, b)
-		want(t, "items after", len(must(b.Get(ctx, "ada")).Items), 10)
-		want(t, "another cart", must(b.Get(ctx, "bob")), "{[]}")
+		want(t, "items", len(must(b.GetEntry(ctx, "ada")).Value.Cart), 10)
 	})
 }
 
 func TestCartIsBounded(t *testing.T) {
-	instances(t, newcarts.NewCarts, func(t *testing.T, a, _ *newcarts.Carts) {
-		want(t, "a huge item is added", a.Add(ctx, "eve", strings.Repeat("x", 100_000)) == nil, false)
-		for range 100 {
-			check(a.Add(ctx, "ada", "tea"))
+	instances(t, openSessions, func(t *testing.T, a, _ *sessions) {
+		adds := func(item string) bool {
+			_, err := cart.Add(ctx, a, "ada", item)
+			return err == nil
 		}
-		want(t, "item 101 is added", a.Add(ctx, "ada", "tea") == nil, false)
+		want(t, "an item is added without a session", adds("tea"), false)
+		check(a.Set(ctx, "ada", cart.Session{}))
+		want(t, "a huge item is added", adds(strings.Repeat("x", 100_000)), false)
+		for range 100 {
+			want(t, "an item is added", adds("tea"), true)
+		}
+		want(t, "item 101 is added", adds("tea"), false)
 	})
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/contrib/sessionstore"
 	"github.com/inelpandzic/imdgo/imdgotest"
-	guide "github.com/inelpandzic/imdgo/test/system/docs/scs/before"
+	"github.com/inelpandzic/imdgo/test/system/docs/newvisitors"
 )
 
 func TestCrawlerDoesNotStopLogins(t *testing.T) {
@@ -21,7 +21,7 @@ func TestCrawlerDoesNotStopLogins(t *testing.T) {
 		cache := cluster.Leader().Cache
 		store := must(sessionstore.New(cache, "sessions", imdgo.MaxEntries(200)))
 		manager.Store = store
-		visitors := must(guide.NewVisitors(cache, manager))
+		visitors := must(newvisitors.NewVisitors(cache, manager))
 		request := func(ip, token string, handle func(context.Context) error) string {
 			session := must(manager.Load(ctx, token))
 			if !must(visitors.Admit(session, ip)) {

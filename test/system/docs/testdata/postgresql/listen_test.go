@@ -28,7 +28,7 @@ func TestChangedRowsAreInvalidated(t *testing.T) {
 	}
 }
 
-// TestBulkUpdate does not run in parallel, because the page quotes the time that it logs.
+// TestBulkUpdate does not run in parallel, because other tests would distort the time that it logs.
 func TestBulkUpdate(t *testing.T) {
 	// With the latency, a listener that waited for each invalidation would need more than waitTimeout.
 	for _, latency := range []time.Duration{0, waitTimeout / numRows} {

@@ -11,7 +11,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testpostgres"
 )
 
-// These tests run Profiles.Save of docs/migration/ristretto-otter.md.
+// These tests run Profiles.Save against a commit that is slow, or that reports an error.
 
 // profileSchema makes each commit wait for an advisory lock. Like the wait for a disk, that cannot be canceled.
 const profileSchema = `
