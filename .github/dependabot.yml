@@ -11,7 +11,7 @@ updates:
       - /examples/catalog
       - /examples/stores
       - /test/system
-    # Raising these minimum versions breaks programs with other HashiCorp libraries; see docs/build-errors.md.
+    # Raising these minimum versions breaks programs with other HashiCorp libraries; see docs/compatibility.md.
     ignore:
       - dependency-name: github.com/hashicorp/raft
       - dependency-name: github.com/hashicorp/raft-boltdb/v2

@@ -79,7 +79,8 @@ const (
 //
 // The count is approximate: concurrent reads may count as one, and a read may be lost while the
 // policy examines the entry. The count saturates at 3, after which MarkRead no longer writes, so
-// CPUs that read a hot entry do not contend for its cache line.
+// CPUs that read a hot entry do not contend for its cache line. Ring buffers or pools of reads would
+// make parallel reads slower.
 func (h *Hook[E]) MarkRead() {
 	if m := h.mark.Load(); m&readsMask < maxReads {
 		h.mark.CompareAndSwap(m, m+1)

@@ -10,8 +10,8 @@ import (
 )
 
 // A deadline bounds how long a caller waits. If the caller's context has no deadline, the queue enforces
-// its default timeout with one timer for all callers. In benchmarks, creating a context and a timer for
-// each caller cost 10% of a write's CPU time and 20% of its allocations.
+// its default timeout with one timer for all callers. A context and a timer for each caller would add to
+// the CPU time and the allocations of every write.
 type deadline struct {
 	queue       *Queue
 	ctx         context.Context

@@ -30,7 +30,7 @@ const boundMargin = time.Second
 // check-ins together with a brief network partition, an election and a reconnection.
 func GracePeriod(bound time.Duration) time.Duration { return bound / 3 }
 
-// Coverage tells up to which time the state includes all invalidations; see docs/design/staleness.md. It is part of the
+// Coverage tells up to which time the state includes all invalidations; see docs/design/freshness.md. It is part of the
 // replicated state, and immutable. All its times are cluster times.
 type Coverage struct {
 	// Through is the earliest Through of CheckIns or, if there are none, the time at which the last one was removed.

@@ -7,6 +7,9 @@
 // unresponsive one delays the whole cluster only once; see follower. It does not wait for members that are
 // starting or closing, which it tells by their check-ins.
 //
+// The leader sends the requests, because it is connected to every member already, and its decision to skip one holds
+// for all callers. A caller names only a log index, so it can repeat its request to the next leader.
+//
 // A follower that asked only after applying its own write would add a round trip to the leader. So it asks as soon as
 // it has stored the entry, and the leader holds the request until it has committed that index; see [Manager.AskEarly].
 package confirm

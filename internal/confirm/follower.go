@@ -26,6 +26,9 @@ type members interface {
 
 // A follower is another member, as the leader sees it. It is skipped once it has exited or missed the timeout of a
 // round, and until it confirms the leader's last index within that timeout.
+//
+// Neither a caller's deadline nor a failed request skips a member, because a skipped member can serve stale values. For
+// the same reason, a new leader inherits only which members are silent, and the first frame from one refutes that.
 type follower struct {
 	id      transport.NodeID
 	members members

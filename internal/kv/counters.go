@@ -130,7 +130,7 @@ func failureOf(err error) FailureReason {
 
 const (
 	// A counter is split into 32 stripes, so that readers on different cores rarely share a cache line.
-	// With a single atomic integer, a parallel Get took 20 to 40 ns longer.
+	// With a single atomic integer, parallel calls of Get would contend for it.
 	stripeBits = 5
 	stripes    = 1 << stripeBits
 )
@@ -142,8 +142,8 @@ type counter [stripes]struct {
 }
 
 // add counts one event. It selects the stripe by the address of the caller's stack, so a goroutine keeps
-// using one stripe, and concurrent goroutines rarely share one. Selecting it by key made two cores that
-// read the same key contend, and a Get took 46 ns instead of 24.
+// using one stripe, and concurrent goroutines rarely share one. Selecting it by key would make two cores that
+// read the same key contend.
 func (c *counter) add() {
 	var here byte
 	c[uint64(uintptr(unsafe.Pointer(&here))>>11)*0x9e3779b97f4a7c15>>(64-stripeBits)].n.Add(1)

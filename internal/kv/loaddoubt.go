@@ -11,7 +11,7 @@ import (
 // have been lost; fsm/coverage.go tells that story with times. This file applies it to the entry that a GetOrLoad on B
 // has just found, and tells the loader whether to reload. Without it, B would return the old price until its TTL.
 //
-// All times are cluster times. docs/design/staleness.md has the design.
+// All times are cluster times. docs/design/freshness.md has the design.
 
 // partitionGapMargin extends each gap for the entries of partitions. A load that spans a gap may have read an old row,
 // and must not be stored. A partition knows of no gaps, so only the loading node can discard it, and that node hears of

@@ -210,6 +210,9 @@ func (f *fetch) runWriteBack(b *batch) {
 // followsRemoval reports whether a key of b was removed shortly before its load. Such a key is probably in use, and
 // every node that misses it before the store makes a query of its own.
 //
+// Leaving early costs a log entry. A lease for such loads would save more queries, but one node with a slow database
+// connection would then delay the others.
+//
 // The age of a removal counts in writes, so after a mass invalidation, only the first stores leave early.
 func (f *fetch) followsRemoval(b *batch) bool {
 	if f.keyTag != nil { // in an invalidation map, each node makes its own query anyway

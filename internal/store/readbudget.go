@@ -169,7 +169,8 @@ func (b *ReadBudget) removeSegment(s *readSegment) {
 }
 
 // entryChanged frees the decoded value of an entry that was overwritten, and the slot of one that was removed. If
-// only the expiry has changed, old is the previous value, and otherwise nil.
+// only the expiry has changed, old is the previous value, and otherwise nil. A decoded value whose strings may point
+// into old is freed too, or it would keep those bytes alive.
 //
 // The caller must modify the entry first, so that either entryChanged sees what a concurrent reader has added, or
 // that reader sees the modification.

@@ -19,6 +19,10 @@ const (
 // A readTable holds the popular entries of one map with their decoded values, in front of the map's index. It is
 // local to a node, and a [ReadBudget] decides what it holds.
 //
+// Dependent CPU cache misses dominate a read in a large cache. Through the index, they are for the index's slot, the
+// entry, the value and the decoded value. A slot of this table points to both the entry and its decoded value, which
+// leaves two dependent misses, and no lock. BenchmarkLookup in package fsm compares the two paths.
+//
 // It uses extendible hashing (Fagin et al., 1979): the first bits of a key's hash select a segment, which is a
 // small hash table with linear probing.
 //

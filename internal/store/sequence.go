@@ -12,6 +12,8 @@ const segmentSize = 512
 // Entry.Number). Snapshots, walks and newly created eviction policies visit entries in this order. It
 // takes 16 bytes per entry: the number in the entry, and a pointer in a segment.
 //
+// Iterating the index instead would lock a whole shard of it for long.
+//
 // A walk excludes the writer for one segment at a time, and remembers the last number that it saw.
 // Numbers are never reused, so a walk yields no entry twice, even if segments
 // are merged.

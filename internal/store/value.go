@@ -11,6 +11,11 @@ import (
 // A Value is an entry's encoded value together with its version, expiry time, format and [Birth] time. It
 // is immutable: a write installs a new Value, so readers need no lock and views need no copy.
 //
+// Values are bytes, because objects take the garbage collector several times as long, and would be faster to read only
+// for uniform keys. The bytes must stay anyway: for nodes that have not opened the map, and for the values of other
+// releases. Each write allocates its own Value, because overwriting in place would make every read copy under a lock,
+// and one allocation per batch would let one live value retain the rest.
+//
 // In memory, the struct is followed by the encoded value and, if the value has tags, by the result of
 // [command.AppendTags].
 //

@@ -13,7 +13,8 @@ import (
 	"github.com/inelpandzic/imdgo/imdgotest"
 )
 
-// These tests follow the recipes "Tag-based invalidation" and "Log a user out everywhere" of docs/recipes.md.
+// These tests follow the recipes "Tag-based invalidation" of docs/recipes.md, and "Log a user out everywhere" of
+// docs/sessions.md.
 
 // renderPage returns the cached page of the product "tea", whose content is the price.
 func renderPage(t *testing.T, pages mapOf[int], price int) int {
@@ -73,7 +74,7 @@ func TestLogOutEverywhereRecipe(t *testing.T) {
 	}, imdgo.SchemaVersion(1), imdgo.MaxIdle(9*time.Second), tagsFromValue)
 }
 
-// This is the recipe "Rate limiting" from docs/recipes.md, with a MaxEntries that suits a small memory
+// This is the recipe "Rate limiting" from docs/sessions.md, with a MaxEntries that suits a small memory
 // budget. After a flood of users, the limit still holds and the other maps still work.
 func TestRateLimitRecipeSurvivesAFloodOfUsers(t *testing.T) {
 	t.Parallel()

@@ -13,7 +13,7 @@ import (
 )
 
 // The benchmarks in this file compare alternatives in alternating rounds and report the median of the
-// rounds. -benchtime 20x sets the number of rounds. The results are in docs/design/changes.md.
+// rounds. -benchtime 20x sets the number of rounds.
 
 // roundResults maps a metric name to its value in each round.
 type roundResults map[string][]float64

@@ -213,7 +213,7 @@ func TestPodsOfAnotherClusterNameDoNotCount(t *testing.T) {
 	})
 }
 
-// These are the split brains that docs/design/failures.md allows with autoscaling.
+// These are the split brains that docs/failures.md allows with autoscaling.
 func TestAutoscaledSplitBrainMerges(t *testing.T) {
 	testtier.Standard(t)
 	t.Parallel()

@@ -10,7 +10,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// The two Deployments of docs/kubernetes.md.
+// The Deployments of docs/kubernetes.md and docs/sessions.md.
 var (
 	defaultManifest  = manifest{replicas: 3, minInstances: 3, mayLoseSessions: true}
 	sessionsManifest = manifest{replicas: 3, minInstances: 3, minReady: 45 * time.Second}

@@ -79,7 +79,7 @@ func durableNode(t *testing.T, dir string, budget int64) *imdgo.Cache {
 		imdgo.WithLogger(slog.New(slog.DiscardHandler)))
 }
 
-// This test measures the sizes in docs/design/snapshots.md.
+// This test measures the peak that "Disk space" in docs/configuration.md gives.
 func TestPeakDirectorySize(t *testing.T) {
 	testtier.Long(t)
 	const budget = 8 << 20

@@ -14,7 +14,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
-// These tests play the interleavings in the section "Members that start and stop" of docs/design/staleness.md.
+// These tests play the interleavings in the section "Members that start and stop" of docs/design/freshness.md.
 
 func TestNoOldValueWhileAMemberStartsOrStops(t *testing.T) {
 	t.Parallel()

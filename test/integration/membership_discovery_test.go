@@ -203,7 +203,7 @@ func TestDelayedPodsBootstrapOneCluster(t *testing.T) {
 	}
 }
 
-// Regression test: a plain host name with three addresses used to produce three clusters.
+// A plain host name with three addresses must not produce three clusters.
 func TestSeedWithSeveralAddressesDoesNotBootstrap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

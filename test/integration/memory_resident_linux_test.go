@@ -94,7 +94,7 @@ func writeMixed(t *testing.T, ctx context.Context, m *imdgo.Map[int, []byte], ra
 	}
 }
 
-// A process with GOMEMLIMIT = 1.10 × budget + 48 MiB stays within that limit during writes, as limits.md
+// A process with GOMEMLIMIT = 1.10 × budget + 48 MiB stays within that limit during writes, as docs/memory.md
 // promises. File-backed pages do not count, because the kernel can reclaim them.
 func TestResidentMemory(t *testing.T) {
 	testtier.Long(t)

@@ -1,5 +1,5 @@
 // Package checkin keeps one process's part of the evidence that no invalidation is missing; see
-// docs/design/staleness.md. The evidence itself is replicated state of the metadata group: see [fsm.Coverage].
+// docs/design/freshness.md. The evidence itself is replicated state of the metadata group: see [fsm.Coverage].
 //   - A [Client] checks the process in while it runs, and out when it closes.
 //   - [Watermarks] extends the evidence to the partitions that the process reads.
 //   - A [Reporter] logs which member causes reloads.

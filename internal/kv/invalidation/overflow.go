@@ -8,7 +8,7 @@ import (
 
 // This file limits the memory of the groups that are failing. On overflow, it replaces the keys of a map with a
 // removal of the whole map, or the tags with a removal of all tagged entries. The wider removal takes the place of each
-// one that it replaces, so the order holds.
+// one that it replaces, so the order holds. Removing too much is safe for values that can be reloaded.
 //
 // Sessions can have tags too, and must not be removed for those of others. If [Config.KeepsTags] says that there may be
 // such entries, the tags get a limit of their own instead, beyond which the queue refuses new ones.

@@ -61,7 +61,28 @@ func (g *metadataGroup) retire(ctx context.Context, processes []command.Process,
 }
 
 // dropUnused implements [Client.DropUnused]. The local replicas may lag, so each group checks the conditions again. The
-// metadata group comes last, because it frees the name. See docs/design/writes.md for the interleavings.
+// metadata group comes last, because it frees the name.
+//
+// A process that needs a name for another key type or kind thus drops the map, if that is empty and has no
+// registrants. The next write creates it with the new type. The state machine checks the condition, so replicas and
+// snapshots agree, and watchers and read tables see an ordinary Drop. OpenMap tries once, and the reconciler every
+// second. These interleavings are safe:
+//   - A load of the new release starts before the change, and its key's invalidation is rejected. The load has a
+//     placeholder for a shard, so it keeps and stores nothing. If its node did not know the map, the Drop counts as a
+//     removal of every key.
+//   - A value is kept locally before the old release creates the map. Lookups check the type, and later the Drop has
+//     removed the key.
+//   - A node that has not seen the change invalidates a key that others already cache. It asks the leader before it
+//     rejects the call. Without a response, it queues the removal as well. If that removal arrives before the change,
+//     it is rejected, which opens a gap. No value of the new type exists yet.
+//   - The old release has a load, a watcher or a pending invalidation. It is registered, so the type stays. A process
+//     that was removed from the cluster is in the position of a new release when it returns.
+//   - A write or a rollback's registration races with the Drop. If the Drop is second in the log, it fails. A
+//     partition that has already dropped its empty part creates it again.
+//   - Entries have expired, but are not removed yet. They count, so the next attempt succeeds.
+//   - A process of the old release has stopped. It counts until it is retired. OpenMap of an empty map succeeds
+//     meanwhile, so the new release lives long enough to retire it.
+//   - Two processes drop the map, one of them late. The Drop names the old type, so the second does nothing.
 func (g *metadataGroup) dropUnused(ctx context.Context, id fsm.MapID) error {
 	// Even a process that has exited counts until it is retired, which affects all maps and so must await retireDelay.
 	if len(g.state.Registration(id).Registrants) > 0 {

@@ -3,7 +3,7 @@
 // All watchers of a map read one [fsm.ChangeLog], each from its own position. One dispatcher goroutine per
 // map serves them in turn. If many watchers are ready, it sleeps for twice as long as it worked,
 // because the consumers and the garbage collector need CPU time too. Without that throttling, a thousand
-// watchers reduced the write throughput by 90 %.
+// watchers would take most of the time that writes need.
 package watch
 
 import (
@@ -31,6 +31,7 @@ const (
 	// readablePollInterval is how often a dispatcher checks whether this node has become readable.
 	readablePollInterval = 10 * time.Millisecond
 	// borrowTime is how long watchers have to read the expirations that exceed the limit of the change logs.
+	// Smaller batches of expirations would not suffice, because a follower may apply several before its watchers run.
 	borrowTime = 5 * time.Second
 	// outageInterval is how often watchers are resynced while an outage lasts.
 	outageInterval = 5 * time.Second
