@@ -1,0 +1,106 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/inelpandzic/imdgo/bench/internal/report"
+)
+
+// block marks the place of the published rows.
+const block report.Block = "<!-- call results: written by the benchmark -->"
+
+// published is the number of rows in the block.
+const published = 20
+
+var columns = []string{"call/inputs/instances", "ratio", "CPU", "wall", "allocations", "floor", "its CPU",
+	"its allocations"}
+
+func (r result) cells() []string {
+	if r.ByWall {
+		return []string{r.Name, number(r.Ratio), "", duration(r.Imdgo.Wall), "",
+			r.FloorName + ", which waits " + duration(r.Floor.Wall), "", ""}
+	}
+	return []string{r.Name, number(r.Ratio), duration(r.Imdgo.CPU), duration(r.Imdgo.Wall), allocations(r.Imdgo),
+		r.FloorName, duration(r.Floor.CPU), allocations(r.Floor)}
+}
+
+func allocations(c cost) string { return strings.TrimSuffix(fmt.Sprintf("%.1f", c.Allocs), ".0") }
+
+func number(v float64) string {
+	switch {
+	case v < 10:
+		return fmt.Sprintf("%.2f", v)
+	case v < 100:
+		return fmt.Sprintf("%.1f", v)
+	}
+	return fmt.Sprintf("%.0f", v)
+}
+
+func duration(nanoseconds float64) string {
+	switch {
+	case nanoseconds < 1e3:
+		return number(nanoseconds) + " ns"
+	case nanoseconds < 1e6:
+		return number(nanoseconds/1e3) + " µs"
+	}
+	return number(nanoseconds/1e6) + " ms"
+}
+
+// worstMethods returns the first result of each of the first n methods, so that one method cannot fill the list.
+func worstMethods(results []result, n int) (worst []result) {
+	seen := map[string]bool{}
+	for _, r := range results {
+		method := r.row.methods()[0]
+		if !seen[method] && len(worst) < n {
+			worst = append(worst, r)
+		}
+		seen[method] = true
+	}
+	return worst
+}
+
+func printTable(out io.Writer, results []result) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, strings.Join(columns, "\t"))
+	for _, r := range results {
+		fmt.Fprintln(w, strings.Join(r.cells(), "\t"))
+	}
+	return w.Flush()
+}
+
+func printJSON(out io.Writer, results []result) error {
+	e := json.NewEncoder(out)
+	e.SetIndent("", "\t")
+	return e.Encode(results)
+}
+
+// describe returns what a reader needs to repeat a run. Call it first, because it includes the machine's load.
+func describe(s settings) string {
+	return fmt.Sprintf("Measured at commit %s with `go -C bench run ./calls -seed %d -rounds %d -time %v`.\nMachine: %s.",
+		report.Revision(), s.seed, s.rounds, s.time, report.ThisMachine().Describe())
+}
+
+// publish writes the worst results into the block of a document.
+func publish(path, caption string, results []result) error {
+	document, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	if !block.IsIn(string(document)) {
+		return fmt.Errorf("%s lacks the lines %s and %s", path, block, report.EndMarker)
+	}
+	worst := worstMethods(results, published)
+	var text strings.Builder
+	fmt.Fprintf(&text, "Of %d rows, this is the worst one of each of the %d worst methods.\n%s\n\n", len(results),
+		len(worst), caption)
+	fmt.Fprintf(&text, "| %s |\n|---|--:|--:|--:|--:|---|--:|--:|\n", strings.Join(columns, " | "))
+	for _, r := range worst {
+		fmt.Fprintf(&text, "| %s |\n", strings.Join(r.cells(), " | "))
+	}
+	return os.WriteFile(path, []byte(block.Replace(string(document), text.String())), 0o644)
+}
