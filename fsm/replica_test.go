@@ -213,10 +213,13 @@ func (m *Machine) invariants() error {
 // invariants checks that the worklist contains every map that needs maintenance, and no cleared map.
 func (w *worklist) invariants(maps map[string]*mapState) error {
 	expiring, evictable := 0, 0
-	var sweeping []*mapState
+	var sweeping, tagged mapSet
 	for name, s := range maps {
 		if s.tombstones.Load() != nil {
 			sweeping = append(sweeping, s)
+		}
+		if s.isTagged || s.entries.FirstTagged() != nil {
+			tagged.add(s)
 		}
 		s.entries.Each(func(e *store.Entry) { expiring += int(boolToBit(e.Value().Expiry() != 0)) })
 		if s.heapPos > 0 {
@@ -230,6 +233,9 @@ func (w *worklist) invariants(maps map[string]*mapState) error {
 	slices.SortFunc(sweeping, compareNames)
 	if !slices.Equal(w.sweeping, sweeping) {
 		return fmt.Errorf("%d maps are being swept, want %d others", len(w.sweeping), len(sweeping))
+	}
+	if !slices.Equal(w.tagged, tagged) {
+		return fmt.Errorf("%d maps are listed as tagged, want %d others", len(w.tagged), len(tagged))
 	}
 	if w.expiries.Len() != expiring || len(w.evictable) != evictable {
 		return fmt.Errorf("%d expiring entries and %d evictable maps, want %d and %d",
