@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv"
 	"github.com/inelpandzic/imdgo/internal/node"
+	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 )
 
@@ -62,6 +64,17 @@ func (m *Manager) Map(name string) (opened *Map, err error) {
 	values := existing.Target.Format.Encoding()
 	typed := kv.NewTyped[string, []byte](existing)
 	return &Map{kv: existing, typed: &typed, keyKind: keys, valueEncoding: value.Encoding(values)}, nil
+}
+
+// Evicts reports whether the named map exists, and may evict its entries.
+func (m *Manager) Evicts(name string) bool {
+	defer panics.Catch(m.engine.Fail)
+	table := m.node.Find(name)
+	if table == nil {
+		return false
+	}
+	info, exists := table.Info()
+	return exists && (info.Policy == command.S3FIFO || info.Policy == command.LRU)
 }
 
 // AwaitMap is like [Manager.Map], but first waits until this node knows whether the map exists, and holds its entries.
