@@ -25,6 +25,8 @@ type Counters struct {
 	Mismatches   counter                  // foreign values that reads and updates have found
 	LastMismatch atomic.Pointer[Mismatch] // the latest such value; updated at most about once a second
 	LastRename   atomic.Pointer[Rename]   // likewise for a value in which a field seems to have been renamed
+
+	item tallyItem
 }
 
 // Loads counts the loads of GetOrLoad.
@@ -45,21 +47,6 @@ func (l *Loads) Add(start time.Time, err error) {
 	} else {
 		l.Loaded.Add(1)
 	}
-}
-
-// Totals are the counts that also exist for the whole cache. They do not decrease when a map is dropped.
-type Totals struct{ Hits, Misses, Discarded, StoreErrors, Skipped uint64 }
-
-func (c *Counters) totals() Totals {
-	return Totals{c.Hits.Total(), c.Misses.Total(), c.Discarded.Load(), c.StoreErrors.Load(), c.Skipped.Load()}
-}
-
-func (t *Totals) add(other Totals) {
-	t.Hits += other.Hits
-	t.Misses += other.Misses
-	t.Discarded += other.Discarded
-	t.StoreErrors += other.StoreErrors
-	t.Skipped += other.Skipped
 }
 
 // CounterSet holds the counters of the maps that this process has opened; see [recordSet].
@@ -92,7 +79,7 @@ func (s *CounterSet) All() (all []*Counters) {
 }
 
 // Totals returns the sums for all maps on this node.
-func (s *CounterSet) Totals() Totals { return s.records.totals() }
+func (s *CounterSet) Totals() Totals { return s.records.tally.totals() }
 
 // FailureReason classifies a failed write.
 type FailureReason int

@@ -21,7 +21,7 @@ type reader struct {
 	// The fields below are derived from m, which saves a hit several pointer dereferences.
 	table          *fsm.Table // nil if m is partitioned
 	node           *node.Node
-	hits           *counter
+	counters       *Counters
 	pending        *invalidation.Set
 	pendingTags    *invalidation.Set
 	writeBacks     *atomic.Int64
@@ -34,7 +34,7 @@ type reader struct {
 }
 
 func newReader(m *Map) reader {
-	r := reader{m: m, node: m.Engine.node, hits: &m.Counters.Hits, pending: &m.Shared.pending,
+	r := reader{m: m, node: m.Engine.node, counters: m.Counters, pending: &m.Shared.pending,
 		pendingTags: m.Engine.invalidations.Tags(), kind: m.Target.Type, format: m.Target.Format,
 		writeBacks: &m.Shared.WriteBacks, renewThreshold: m.renewer.threshold,
 		guarantee:    m.guarantee,
@@ -70,7 +70,7 @@ func (r *reader) isRestricted() bool {
 // miss counts a miss, and returns false.
 func (r *reader) miss() bool {
 	if !r.callerCountsMisses {
-		r.m.Counters.Misses.add()
+		r.counters.CountRead(false)
 	}
 	return false
 }

@@ -182,13 +182,3 @@ func (m *Map) MarkUsed(h *Hit) {
 		m.renewer.renewLocal(h.Shard, e, v)
 	}
 }
-
-// CountRead counts a lookup of GetOrLoad that found no usable entry in the map. hit reports whether the
-// value was found in this node's unreplicated cache of loaded values instead.
-func (c *Counters) CountRead(hit bool) {
-	if hit {
-		c.Hits.add()
-	} else {
-		c.Misses.add()
-	}
-}

@@ -32,7 +32,7 @@ func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit
 			return err
 		}
 		if shards[at].Hides(key.Encoded) {
-			m.Counters.Misses.add()
+			m.Counters.CountRead(false)
 		} else {
 			reads = append(reads, partition.KeyRead{Partition: at, Key: key.Encoded})
 			indexes = append(indexes, i)

@@ -32,18 +32,13 @@ func (r *record) isDropped() bool {
 	return !exists && r.table.Drops() != r.drops
 }
 
-// A droppedRecord refers to the record of a dropped map.
-type droppedRecord struct {
-	record weak.Pointer[record]
-	totals Totals // as of the last sweep
-}
-
 // A recordSet holds the records of the maps that this process has opened. The zero value is an empty set.
 type recordSet struct {
+	tally tally
+
 	mu      sync.Mutex // guards the fields below
 	inUse   map[string]*record
-	dropped map[string]droppedRecord
-	freed   Totals // of the records that are gone
+	dropped map[string]weak.Pointer[record]
 }
 
 // get returns the record of a map, and creates it if necessary.
@@ -66,12 +61,11 @@ func (s *recordSet) open(table *fsm.Table) *record {
 func (s *recordSet) getLocked(name string) *record {
 	if s.inUse == nil {
 		s.inUse = make(map[string]*record)
-		s.dropped = make(map[string]droppedRecord)
+		s.dropped = make(map[string]weak.Pointer[record])
 	}
 	r := s.findLocked(name)
 	if r == nil {
-		s.freed.add(s.dropped[name].totals)
-		r = &record{counters: Counters{Name: name}}
+		r = &record{counters: Counters{Name: name, item: tallyItem{tally: &s.tally}}}
 	}
 	delete(s.dropped, name)
 	s.inUse[name] = r
@@ -89,7 +83,7 @@ func (s *recordSet) findLocked(name string) *record {
 	if r := s.inUse[name]; r != nil {
 		return r
 	}
-	return s.dropped[name].record.Value()
+	return s.dropped[name].Value()
 }
 
 // isInUse reports whether this process has opened a map, and the last sweep has not found it dropped.
@@ -108,42 +102,21 @@ func (s *recordSet) numInUse() int {
 
 // sweep lets go of the records of dropped maps, and returns all that are left.
 func (s *recordSet) sweep() []*record {
+	s.tally.totals() // so that its list retains no record
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.sweepLocked()
-}
-
-func (s *recordSet) sweepLocked() (all []*record) {
-	for name, d := range s.dropped {
-		r := d.record.Value()
-		if r == nil {
-			s.freed.add(d.totals)
-		} else {
+	for name, dropped := range s.dropped {
+		if r := dropped.Value(); r != nil {
 			s.inUse[name] = r // the next loop judges it again
 		}
 	}
 	clear(s.dropped)
-	all = slices.Collect(maps.Values(s.inUse))
+	all := slices.Collect(maps.Values(s.inUse))
 	for name, r := range s.inUse {
 		if r.isDropped() {
-			s.dropped[name] = droppedRecord{weak.Make(r), r.counters.totals()}
+			s.dropped[name] = weak.Make(r)
 			delete(s.inUse, name)
 		}
 	}
 	return all
-}
-
-// totals returns the sums for all maps that this process has ever opened.
-func (s *recordSet) totals() Totals {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.sweepLocked()
-	sum := s.freed
-	for _, r := range s.inUse {
-		sum.add(r.counters.totals())
-	}
-	for _, d := range s.dropped {
-		sum.add(d.totals)
-	}
-	return sum
 }

@@ -82,7 +82,8 @@ func (t *Typed[K, V]) get(r *reader, key K, v *V, meta *Meta) (hit bool) {
 		r.m.renewer.renewLocal(r.m.local, found.Entry, found.Value)
 	}
 	r.table.MarkRead(found.Entry)
-	r.hits.add()
+	r.counters.Hits.add() // CountRead would not be inlined
+	r.counters.markChanged()
 	return true
 }
 
@@ -101,7 +102,7 @@ func (t *Typed[K, V]) getWriteBack(r *reader, hadWriteBacks bool, key string, v 
 		return r.miss()
 	}
 	*v = decoded
-	r.hits.add()
+	r.counters.CountRead(true)
 	return true
 }
 

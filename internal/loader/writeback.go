@@ -327,7 +327,7 @@ func (f *fetch) write(ctx context.Context, b *batch, flights []*flight) {
 	}
 	discarded, err := f.storeUnchanged(b, flights)
 	release()
-	f.Counters.Discarded.Add(uint64(discarded))
+	f.Counters.CountDiscarded(discarded)
 	isRefused := err != nil && !errors.Is(err, errs.ErrTooLarge)
 	for _, fl := range flights {
 		if !isRefused && !fl.isHidden() {
@@ -422,10 +422,7 @@ func (l *loader) recordStoreError(n int, err error) {
 	if err == nil || l.Engine.Closing().Err() != nil {
 		return
 	}
-	if errors.Is(err, errs.ErrSkipped) {
-		l.Counters.Skipped.Add(uint64(n))
-	}
-	total := l.Counters.StoreErrors.Add(uint64(n))
+	total := l.Counters.CountStoreErrors(n, errors.Is(err, errs.ErrSkipped))
 	isTooLarge := errors.Is(err, errs.ErrTooLarge) && !errors.Is(err, kv.ErrTagsTooLarge)
 	switch {
 	case isTooLarge && l.Engine.LogLimiter.Allow("too large\n"+l.Name):
