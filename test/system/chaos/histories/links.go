@@ -157,7 +157,7 @@ func (s *service) separators() linkFault {
 	// Excuse: two nodes are apart while the network drops or rejects their packets, or DNS hides one from the other;
 	// see docs/failures.md#split-brain. For split brains and lost writes, DNS counts only if two bootstrap quorums need
 	// not intersect. For the other checks it always counts, so nodes whose responses are always truncated are always
-	// apart.
+	// apart. A network policy that refuses a new pod for up to maxRefusal does not set nodes apart.
 	hasSmallQuorum := s.fewSeeds || s.autoscaled || (s.discovery != byName && s.minInstances == 1) ||
 		(s.isElasticList() && 2*s.minQuorum() <= len(s.seeds))
 	if hasSmallQuorum || s.seedsChange {

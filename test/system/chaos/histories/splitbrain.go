@@ -281,7 +281,8 @@ func (s *service) formedApart(own, other []*formation, nodes []*node, faults lin
 		wasApart := s.wasBroken(attempt, faults, among(nodes)) || s.listedNoMember(f, other)
 		sawOther := slices.ContainsFunc(f.visible, func(n *node) bool { return s.stayedIn(other, n, f.at) })
 		// Excuse: a second cluster may form if some of their nodes were apart in the maxLag before, or if its
-		// coordinator's seeds led to no member of the first; see docs/failures.md#split-brain. With three or more fixed
+		// coordinator's seeds led to no member of the first; see docs/failures.md#split-brain. Unless the second is a
+		// recovery from the first, its coordinator must also have seen no member of the first. With three or more fixed
 		// seeds, judgeSplit also demands that the first had too few voters.
 		if wasApart && (isRelated || !sawOther) {
 			return f

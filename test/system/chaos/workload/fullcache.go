@@ -27,8 +27,8 @@ const (
 func loadIntoFullCache(c *Client) {
 	name := c.maybePartitioned(call.Evictable)
 	filler := name
-	// Excuse: no run combines partitioned maps with a cache in which nothing can be evicted; see
-	// docs/limits.md#loaded-values.
+	// Excuse: no run combines partitioned maps with a cache in which nothing can be evicted. A node then keeps
+	// no values for other nodes' partitions; see docs/limits.md#extra-queries.
 	if !c.usesPartitions() && c.IntN(2) == 0 {
 		filler = fillerMap
 	}

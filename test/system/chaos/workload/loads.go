@@ -209,7 +209,7 @@ func checkOneLoad(run *Run, calls []*Event) *Violation {
 	verdict := excusedOneLoad
 	// Excuse: a key may be loaded more than once if the leader changed, its partition moved, a write failed or was
 	// slow, or a node recorded a gap. Other nodes then load it too, and a crash discards loads; see
-	// docs/limits.md#loaded-values and docs/limits.md#invalidations.
+	// docs/limits.md#shared-loads and docs/limits.md#stores.
 	if wasSettled(run, calls) {
 		verdict = judgedOneLoad
 	}

@@ -85,7 +85,7 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 			return violation(fmt.Sprintf("%v returned no value, although its node's database is healthy",
 				e.Call.Kind), e)
 		// Excuse: a load in an outage may wait for a query that hangs on its own node; see
-		// docs/limits.md#loaded-values.
+		// docs/limits.md#shared-loads.
 		case waitedInOutage(run, e) && !mayHang(e, queries, 0):
 			return violation(fmt.Sprintf("%v waited for the cluster during an outage", e.Call.Kind), e)
 		}
@@ -97,10 +97,10 @@ func checkLatency(run *Run, calls []*Event, queries map[mapKey][]query) *Violati
 func waitedInOutage(run *Run, e *Event) bool {
 	var limit time.Duration
 	// Excuse: a node may wait for a leader until localModeDelay after it was cut off, and a partitioned load for
-	// another maxPartitionWait. An outage starts after a second; see docs/limits.md#loaded-values.
+	// another maxPartitionWait. An outage starts after a second; see docs/limits.md#outages-and-reloads.
 	delay := localModeDelay
 	if isLoad(e) {
-		// Excuse: a load may first wait for earlier loads on its node; see docs/limits.md#loaded-values.
+		// Excuse: a load may first wait for earlier loads on its node; see docs/limits.md#shared-loads.
 		limit = maxQueryTime + maxOutageWait
 	}
 	if isLoad(e) && call.IsPartitioned(e.Call.Map) { // it may share a request from before the outage
@@ -161,7 +161,7 @@ func mayAwaitNestedCall(e *Event, queries map[mapKey][]query) bool {
 // exception after several hung queries, see awaitedBackOff.
 func mustSucceed(e *Event, queries map[mapKey][]query) bool {
 	// Excuse: a query hangs that started on the caller's node during the call, for its key or for the row of a page in
-	// the same batch. A caller relies on a load that started after it; see docs/limits.md#loaded-values.
+	// the same batch. A caller relies on a load that started after it; see docs/limits.md#waiting-for-a-slow-load.
 	//
 	// Excuse: the call joins a more patient caller's load of a page, and half of that caller's time outlasts its own. A
 	// nested call has the time of that caller; see docs/limits.md#loaded-values. Neither the page nor its row may be
@@ -199,7 +199,7 @@ func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *V
 			}
 			// Excuse: a load that started before the outage does not cache its result, so it adds a query. So does each
 			// of the node's own writes and invalidations, and each call whose query hangs; see
-			// docs/limits.md#loaded-values.
+			// docs/limits.md#outages-and-reloads.
 			limit := 2 + int((to-from)/localLifetime(k.mapName))
 			own := slices.DeleteFunc(slices.Clone(during), func(e *Event) bool {
 				rewrites := e.Call.Kind == call.Rewrite && k.mapKey == mapKey{e.Call.Map, e.Call.Keys[0]}
