@@ -9,7 +9,7 @@ import (
 
 // Writes, removals and evictions reach entries on both sides of the cursor, and a second change interrupts the first.
 func TestPolicyChangesInSteps(t *testing.T) {
-	const n = 6 * migrationStep
+	const n = 10 * migrationStep
 	r := newReplica(t)
 	var pairs []string
 	for i := range n {
@@ -44,7 +44,7 @@ func TestPolicyChangesInSteps(t *testing.T) {
 		for range n / migrationStep {
 			r.do(0, barrier())
 		}
-		if got := int64(s.policy.Len()); got != s.entries.Len() || s.migration != (migration{}) {
+		if got := int64(s.policy.Len()); got != s.entries.Len() || s.migration.isRunning() {
 			t.Errorf("policy %d holds %d of %d entries, and the migration is %v", p, got, s.entries.Len(), s.migration)
 		}
 	}

@@ -265,7 +265,10 @@ func (st *state) invariants() error {
 
 func (s *mapState) invariants() error {
 	var entries, cost int64
-	held := map[eviction.Policy[*store.Entry]]int{s.policy: 0, s.migration.from: 0}
+	held := map[eviction.Policy[*store.Entry]]int{s.policy: 0}
+	for _, former := range s.migration.spans {
+		held[former.policy] = 0
+	}
 	s.entries.Each(func(e *store.Entry) {
 		entries++
 		held[s.policyOf(e)]++

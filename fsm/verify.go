@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"cmp"
-	"context"
 	"maps"
 	"math"
 	"slices"
@@ -18,11 +17,15 @@ import (
 // log entry that contained it. All nodes compute the same Hash for the same Index.
 type Checksum struct{ Index, Hash uint64 }
 
+// A ChecksumTask is the rest of the work for one operation. It calls pace regularly, and gives up if that fails. It must
+// be run, in any goroutine, because it closes a view.
+type ChecksumTask func(pace func() error)
+
 // checksums tracks the operations. They are numbered, because the index starts over in a new cluster.
 type checksums struct {
 	started, finished uint64 // the number of the latest operation in each state
 	latest            Checksum
-	tasks             []func(context.Context) // owned by the goroutine that applies the log
+	tasks             []ChecksumTask // owned by the goroutine that applies the log
 }
 
 // startChecksum applies a [command.Checksum]. The caller holds mu.
@@ -36,9 +39,9 @@ func (m *Machine) startChecksum() {
 	m.checksums.started++
 	number := m.checksums.started
 	index := m.applyingIndex
-	m.checksums.tasks = append(m.checksums.tasks, func(ctx context.Context) {
+	m.checksums.tasks = append(m.checksums.tasks, func(pace func() error) {
 		defer view.Close()
-		sum, err := hashView(ctx, h, view)
+		sum, err := hashView(h, view, pace)
 		if err == nil { // otherwise the state was replaced or memory was short, and Verify starts over
 			m.finishChecksum(number, Checksum{index, sum})
 		}
@@ -46,11 +49,17 @@ func (m *Machine) startChecksum() {
 }
 
 // hashView completes h with the entries of a view that has the same maps.
-func hashView(ctx context.Context, h stateHash, view *View) (sum uint64, err error) {
+func hashView(h stateHash, view *View, pace func() error) (sum uint64, err error) {
+	unpaced := 0 // bytes
 	sum = h.finish(func(i int, visit func(*store.Entry, *store.Value)) {
 		mapErr := view.maps[i].each(func(e *store.Entry, v *store.Value) error {
 			visit(e, v)
-			return ctx.Err()
+			unpaced += v.StoredBytes()
+			if unpaced < maxReadBytes {
+				return nil
+			}
+			unpaced = 0
+			return pace()
 		})
 		err = cmp.Or(err, mapErr)
 	})
@@ -66,9 +75,9 @@ func (m *Machine) finishChecksum(number uint64, c Checksum) {
 	}
 }
 
-// TakeChecksumTasks returns the rest of the work for the [command.Checksum] operations that have been applied. Only the
-// goroutine that calls [Machine.Apply] may call it. Each task must be run, in any goroutine, because it closes a view.
-func (m *Machine) TakeChecksumTasks() []func(context.Context) {
+// TakeChecksumTasks returns the tasks of the [command.Checksum] operations that have been applied. Only the goroutine
+// that calls [Machine.Apply] may call it.
+func (m *Machine) TakeChecksumTasks() []ChecksumTask {
 	tasks := m.checksums.tasks
 	m.checksums.tasks = nil
 	return tasks

@@ -9,7 +9,7 @@ import (
 )
 
 // startChecksum applies a Checksum, and returns its task and the result that it must have.
-func (r *replica) startChecksum(t *testing.T) (task func(context.Context), want Checksum) {
+func (r *replica) startChecksum(t *testing.T) (task ChecksumTask, want Checksum) {
 	t.Helper()
 	r.do(0, command.AppendChecksum(nil, timeout))
 	tasks := r.TakeChecksumTasks()
@@ -28,7 +28,7 @@ func TestChecksumIgnoresLaterWrites(t *testing.T) {
 	task, want := r.startChecksum(t)
 	r.do(0, set("k1", "new", noTTL), set("added", "new", noTTL), del("k2"), setTTL("k3", hour),
 		command.AppendClear(nil, timeout, mapNamed("pages")))
-	task(t.Context())
+	task(t.Context().Err)
 	if got := r.Checksum(); got != want {
 		t.Errorf("Checksum = %x, want %x", got, want)
 	}
@@ -43,8 +43,8 @@ func TestChecksumIsThatOfTheLatestOperation(t *testing.T) {
 	earlier, _ := r.startChecksum(t)
 	r.do(0, set("k", "new", noTTL))
 	later, want := r.startChecksum(t)
-	later(t.Context())
-	earlier(t.Context())
+	later(t.Context().Err)
+	earlier(t.Context().Err)
 	if got := r.Checksum(); got != want {
 		t.Errorf("Checksum = %x, want %x", got, want)
 	}
@@ -58,11 +58,11 @@ func TestInterruptedChecksumHasNoResult(t *testing.T) {
 		"reset":    func(r *replica, _ context.CancelFunc) { r.Reset() },
 	} {
 		r := newReplica(t)
-		r.do(0, set("a", "v", noTTL), set("b", "v", noTTL))
+		r.do(0, set("a", "v", noTTL), put(mapNamed("pages"), "b", maxReadBytes))
 		task, _ := r.startChecksum(t)
 		ctx, cancel := context.WithCancel(t.Context())
 		interrupt(r, cancel)
-		task(ctx)
+		task(ctx.Err)
 		cancel()
 		if got := r.Checksum(); got != (Checksum{}) || len(r.Views.open) != 0 {
 			t.Errorf("%s: Checksum = %x with %d open views, want none", name, got, len(r.Views.open))

@@ -38,7 +38,7 @@ const (
 )
 
 // A Request removes keys of a map, all its entries, or the entries of all maps that have certain tags. An empty one
-// only checks that the member accepts the client.
+// only checks that the member accepts the client, and has a quorum.
 type Request struct {
 	Map  string          `msgpack:"map"`
 	Type command.MapType `msgpack:"type"` // the map's type in the metadata group; 0 if the request names no map

@@ -40,8 +40,8 @@ func endOfTick(expiry int64) int64 {
 // every overwrite does, leaves the entry where it is. When a slot becomes due, it is sorted, and entries
 // that now expire later move to their proper slots.
 //
-// The alternatives are slower. Per overwrite, a heap takes 0.25 µs and a map of buckets 0.67 µs. Moving the
-// entry to its new slot eagerly takes 0.4 µs with millions of entries, because it causes four cache misses.
+// A heap or a map of buckets would make each overwrite slower. So would moving the entry to its new slot eagerly,
+// which causes four cache misses among millions of entries.
 //
 // An entry stores its slot's ID and its index in that slot, which takes 8 bytes. The slot needs another 8
 // to 15 bytes per expiring entry. Intrusive linked lists would take 24 bytes for every entry.

@@ -162,17 +162,6 @@ func (m *stateMachine) Apply(log *raft.Log) any {
 	return nil
 }
 
-// startChecksums hashes the entries in the background, if the last log entry has asked for that.
-func (m *stateMachine) startChecksums() {
-	life := m.replica.life
-	for _, task := range m.group.State.TakeChecksumTasks() {
-		started := life.calls.Go(func() { task(life.ctx) })
-		if !started {
-			task(life.ctx) // the replica has stopped, so the task only closes its view
-		}
-	}
-}
-
 // markSeen is called before readers can see the effects of the log entry at index; see [Group.Seen].
 func (m *stateMachine) markSeen(index uint64) {
 	var cluster transport.ClusterID // none for a partition, whose indexes keep growing from one [Epoch] to the next
