@@ -1,11 +1,11 @@
 package value
 
 import (
+	"encoding/binary"
 	"errors"
 	"math"
 	"math/bits"
 	"reflect"
-	"slices"
 
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
@@ -97,7 +97,7 @@ func (t Integer) holds(n uint64, negative bool) bool {
 // IsInteger reports whether b is exactly one MessagePack integer.
 func IsInteger(b []byte) bool { return len(b) > 0 && len(b) == integerSize(b[0]) }
 
-// appendInteger appends the shortest encoding, as [Typed.Encode] does.
+// appendInteger appends the shortest encoding, as msgpack's compact integers do.
 func appendInteger(dst []byte, n uint64, negative bool) []byte {
 	signed := int64(n)
 	isFixedNum := signed >= -32 && signed <= math.MaxInt8
@@ -110,10 +110,13 @@ func appendInteger(dst []byte, n uint64, negative bool) []byte {
 		code = msgpcode.Int8
 		length = bits.Len64(^n) + 1
 	}
-	size := slices.IndexFunc([]int{8, 16, 32, 64}, func(width int) bool { return length <= width })
-	dst = append(dst, code+byte(size))
-	for i := 1<<size - 1; i >= 0; i-- {
-		dst = append(dst, byte(n>>(8*i)))
+	switch {
+	case length <= 8:
+		return append(dst, code, byte(n))
+	case length <= 16:
+		return binary.BigEndian.AppendUint16(append(dst, code+1), uint16(n))
+	case length <= 32:
+		return binary.BigEndian.AppendUint32(append(dst, code+2), uint32(n))
 	}
-	return dst
+	return binary.BigEndian.AppendUint64(append(dst, code+3), n)
 }
