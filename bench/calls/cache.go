@@ -30,6 +30,7 @@ func openUntyped(f *fixture) (*imdgo.Cache, contents) {
 		fill: func(keys []string) {
 			for _, key := range keys {
 				check(c.Set(key, f.value, imdgo.TTL(ttl)))
+				hit(c.Get(key)) // decodes the value
 			}
 		},
 		has: func(key string) bool {
@@ -98,7 +99,7 @@ func lifetime(option imdgo.Option, end func(*imdgo.Store) error) opener {
 
 var lifetimes = []call{
 	{"New + Cache.Close", once, lifetime(silent, (*imdgo.Cache).Close), otterNew},
-	{"New + Cache.Close, with a Config", once, lifetime(&imdgo.Config{LogLevel: "off"}, (*imdgo.Store).Close), otterNew},
+	{"New + Cache.Close, Config", once, lifetime(&imdgo.Config{LogLevel: "off"}, (*imdgo.Store).Close), otterNew},
 	{"New + Cache.Leave", once, lifetime(silent, func(c *imdgo.Cache) error { return c.Leave(ctx) }), otterNew},
 }
 
@@ -116,5 +117,7 @@ var formatting = []call{
 		check(new(imdgo.EvictionPolicy).UnmarshalText(must(imdgo.LRU.MarshalText())))
 	}), sprint},
 	{"PartialError.Error", stored, plain(func(*fixture) { formatted = partialError.Error() }), sprint},
-	{"PartialError.Unwrap", stored, plain(func(*fixture) { expect(len(partialError.Unwrap()) == 1, errMissed) }), sprint},
+	{"PartialError.Unwrap", stored, plain(func(*fixture) {
+		expect(len(partialError.Unwrap()) == 1, errMissed)
+	}), sprint},
 }

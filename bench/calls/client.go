@@ -53,6 +53,6 @@ func openClientMap(f *fixture) (writable, contents) {
 // openUncached is openClientMap for loads, which a client does not store.
 func openUncached(f *fixture) (writable, contents) {
 	m, c := openClientMap(f)
-	c.has = nil
+	c.size = nil
 	return m, c
 }

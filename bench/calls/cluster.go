@@ -89,6 +89,16 @@ func (f *fixture) newMapName() string {
 	return name
 }
 
+// describeMap returns what an instance knows of a map, or the zero value.
+func describeMap(c *imdgo.Cache, name string) monitor.Map {
+	for _, m := range c.Cluster().Maps() {
+		if m.Name == name {
+			return m
+		}
+	}
+	return monitor.Map{}
+}
+
 func (s *session) closeClusters() (err error) {
 	for _, c := range s.clusters {
 		for _, cache := range c.caches {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"runtime"
 	"slices"
 	"sync/atomic"
@@ -45,6 +46,7 @@ func runRows(set settings, rows []row) (results []result, err error) {
 	defer runtime.KeepAlive(ballast)
 	s := &session{settings: set, clusters: map[string]*cluster{}}
 	for i, r := range rows {
+		start := time.Now()
 		random := rand.New(rand.NewPCG(s.seed, 0))
 		f := &fixture{session: s, row: r, keys: newKeys(random, r.entries, r.keySize), value: r.newValue(random)}
 		var measured result
@@ -57,6 +59,9 @@ func runRows(set settings, rows []row) (results []result, err error) {
 		}
 		if i+1 == len(rows) || rows[i+1].group != r.group {
 			err = errors.Join(err, s.closeClusters())
+		}
+		if s.verbose {
+			fmt.Fprintf(os.Stderr, "%5.2f s  %s\n", time.Since(start).Seconds(), r.name())
 		}
 	}
 	slices.SortStableFunc(results, func(a, b result) int { return cmp.Compare(b.Ratio, a.Ratio) })

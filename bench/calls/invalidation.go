@@ -31,8 +31,10 @@ func invalidationRows() []row {
 
 func openInvalidation(f *fixture) (*invalidated, contents) {
 	options := append(f.mapOptions(), imdgo.MaxEntries(2*maxNewKeys))
-	m := must(imdgo.OpenInvalidationMap[string, record](f.cache(), f.newMapName(), options...))
+	name := f.newMapName()
+	m := must(imdgo.OpenInvalidationMap[string, record](f.cache(), name, options...))
 	return m, contents{
+		size:  func() int { return describeMap(f.cache(), name).Entries },
 		fill:  func(keys []string) { loadLocally(f, m, keys) },
 		clear: func() { check(m.InvalidateAll(ctx)) },
 		has: func(key string) bool {

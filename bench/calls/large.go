@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo"
-	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // largeRows returns the rows that need a large cache.
@@ -82,23 +81,17 @@ func longestSet(disturb func(*fixture)) opener {
 
 func verify(f *fixture) { must(millionCluster(f).caller().Cluster().Verify(ctx)) }
 
-// changePolicy switches between S3FIFO and LRU. It returns a second after all instances report the new policy, because
-// they may finish the change in the background.
+// changePolicy changes the policy to LRU and back. After each change it waits half a second more, because the instances
+// may finish the change in the background.
 func changePolicy(f *fixture) {
 	c := millionCluster(f)
-	has := func(cache *imdgo.Cache, policy imdgo.EvictionPolicy) bool {
-		return slices.ContainsFunc(cache.Cluster().Maps(), func(m monitor.Map) bool {
-			return m.Name == millionName && m.Policy == policy.String()
-		})
+	caller := c.caller()
+	for _, policy := range []imdgo.EvictionPolicy{imdgo.LRU, imdgo.S3FIFO} {
+		m := must(imdgo.OpenMap[string, int64](caller, millionName, imdgo.TTL(ttl), policy))
+		check(m.Set(ctx, f.keys[0], f.value.(int64))) // a write waits until the cluster has the options
+		for _, cache := range c.caches {
+			await("the new policy", func() bool { return describeMap(cache, millionName).Policy == policy.String() })
+		}
+		time.Sleep(time.Second / 2 / time.Duration(f.shrink))
 	}
-	policy := imdgo.LRU
-	if has(c.caller(), policy) {
-		policy = imdgo.S3FIFO
-	}
-	m := must(imdgo.OpenMap[string, int64](c.caller(), millionName, imdgo.TTL(ttl), policy))
-	check(m.Set(ctx, f.keys[0], f.value.(int64))) // a write waits until the cluster has the options
-	for _, cache := range c.caches {
-		await("the new policy", func() bool { return has(cache, policy) })
-	}
-	time.Sleep(time.Second / time.Duration(f.shrink))
 }

@@ -6,6 +6,7 @@
 //
 // A row is named call/inputs/instances. Three instances run in this process, with a secret, over loopback. One
 // goroutine makes the calls, on a follower. otter has a size limit and an expiry, and gets the same keys and values.
+// It runs with GOMAXPROCS=1, which is its best case: given an idle core, it spends more time on recording its hits.
 //
 // The two sides of a row take turns in short rounds, so that a busy machine slows both, and the row reports the median
 // of the rounds' ratios. A round counts the CPU time and the allocations of the whole process until it is idle again.
@@ -36,7 +37,8 @@ type settings struct {
 	rounds  int
 	time    time.Duration // of one side in one round
 	profile string        // the file for a CPU profile, or empty
-	shrink  int           // divides the size of the large caches, for tests
+	verbose bool
+	shrink  int // divides the size of the large caches, for tests
 }
 
 func main() {
@@ -52,6 +54,7 @@ func run() error {
 	flag.IntVar(&s.rounds, "rounds", 5, "rounds per row")
 	flag.DurationVar(&s.time, "time", 10*time.Millisecond, "duration of each side's calls in a round")
 	flag.StringVar(&s.profile, "cpuprofile", "", "profile imdgo's side of a single row into `file`, after its rounds")
+	flag.BoolVar(&s.verbose, "v", false, "print each row's name and duration to standard error")
 	pattern := flag.String("run", "", "run only the rows whose name matches `regexp`")
 	list := flag.Bool("list", false, "print the names of the rows, and run nothing")
 	top := flag.Int("top", 0, "print only the worst row of each of the `n` worst methods")

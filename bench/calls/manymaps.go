@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/admin"
@@ -23,13 +24,15 @@ func manyMapsRows() []row {
 		}
 	}
 	invalidate := scaled("Cache.InvalidateTags", onCache(invalidateTags))
-	return append(
+	allTagged := tagged.opened("all with tags", tagged.options...)
+	return slices.Concat(
 		group("many maps", oneAndThree, with([]call{
 			scaled("Cache.Stats", onCache(readStats)),
 			scaled("DELETE /v1/maps/{map}/entries/{key}", deleteDirectly),
 			invalidate,
 		}, small.opened("one with tags"))),
-		group("many tagged maps", oneAndThree, with([]call{invalidate}, tagged.opened("all with tags", tagged.options...)))...)
+		group("many tagged maps", oneAndThree, with([]call{invalidate}, allTagged)),
+	)
 }
 
 // withMaps returns an instance that has opened n maps, each with one entry. The first map has tags.

@@ -45,7 +45,11 @@ func openMap[V any](f *fixture) (*imdgo.Map[string, V], contents) {
 
 func mapContents[V any](f *fixture, m *imdgo.Map[string, V]) contents {
 	return contents{
-		fill:  filler(f, func(values map[string]V) error { return m.SetMany(ctx, values) }),
+		fill: filler(f, func(keys []string) {
+			check(m.SetMany(ctx, valuesOf[V](f, keys), imdgo.TTL(ttl)))
+			m.GetMany(keys...)
+		}),
+		size:  m.Len,
 		clear: func() { check(m.Clear(ctx)) },
 		has: func(key string) bool {
 			_, found := m.TTL(key)
@@ -54,11 +58,12 @@ func mapContents[V any](f *fixture, m *imdgo.Map[string, V]) contents {
 	}
 }
 
-// filler returns a function that stores keys in batches that a SetMany accepts.
-func filler[V any](f *fixture, setMany func(map[string]V) error) func([]string) {
+// filler returns a function that passes its keys to fill in batches that a SetMany accepts. fill should also read the
+// values, because the first read decodes them.
+func filler(f *fixture, fill func(keys []string)) func([]string) {
 	return func(keys []string) {
-		for batch := range slices.Chunk(keys, max(f.entries/10, 100)) {
-			check(setMany(valuesOf[V](f, batch)))
+		for batch := range slices.Chunk(keys, f.entries) {
+			fill(batch)
 		}
 	}
 }
@@ -192,7 +197,8 @@ func watchSets(f *fixture) side {
 		done(changes, ok, err)
 		return len(changes)
 	}
-	receive()           // the first batch is empty
+	receive() // the first batch is empty
+	c.size = nil
 	c.clear = func() {} // after a Clear, Watch may skip the next change
 	return side{contents: c, run: func(keys []string) {
 		for _, key := range keys {

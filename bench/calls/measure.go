@@ -28,6 +28,7 @@ type cost struct {
 type result struct {
 	Name      string  `json:"name"`
 	Ratio     float64 `json:"ratio"`
+	Rounds    int     `json:"rounds"`
 	Imdgo     cost    `json:"imdgo"`
 	FloorName string  `json:"floor_name"`
 	Floor     cost    `json:"floor"`
@@ -39,18 +40,17 @@ type result struct {
 // measure opens both sides of a row, and times them in turns.
 func measure(f *fixture) result {
 	subject := &timer{source: newSource(f, f.subject(f)), calls: 1}
-	floor := &timer{source: newSource(f, f.floor.open(f)), calls: 1}
+	floor := &timer{source: newSource(f, f.floor.open(f)), calls: 1, hasOneThread: f.floor.isOtter()}
 	r := result{Name: f.name(), FloorName: f.floor.name, ByWall: subject.longest != nil, row: f.row}
-	rounds := f.rounds
-	if r.ByWall {
-		rounds = min(rounds, 3) // a round takes seconds
-	}
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(8 << 30)) // or the cache reports that the collector is off
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	gc := newCollector()
 	subject.warmUp(gc)
 	floor.warmUp(gc)
 	var ratios []float64
-	for range rounds {
+	// A row whose single call takes seconds gets fewer rounds.
+	deadline := time.Now().Add(time.Duration(f.rounds) * max(time.Second/2, 20*f.time))
+	for len(ratios) < f.rounds && time.Now().Before(deadline) {
 		ours := subject.record(gc)
 		theirs := floor.record(gc)
 		if r.ByWall {
@@ -60,6 +60,7 @@ func measure(f *fixture) result {
 		}
 	}
 	r.Ratio = median(ratios, func(ratio float64) float64 { return ratio })
+	r.Rounds = len(ratios)
 	r.Imdgo = subject.medians()
 	r.Floor = floor.medians()
 	if f.profile != "" {
@@ -71,8 +72,9 @@ func measure(f *fixture) result {
 // A timer times the rounds of one side.
 type timer struct {
 	*source
-	calls int // in the next round
-	costs []cost
+	hasOneThread bool // the rounds run with GOMAXPROCS=1
+	calls        int  // in the next round
+	costs        []cost
 }
 
 // warmUp runs rounds until they have their full length.
@@ -97,6 +99,9 @@ func (t *timer) round(gc *collector) cost {
 	keys := pieces[len(pieces)-1]
 	last := keys[len(keys)-1]
 	gc.collectIfDue()
+	if t.hasOneThread {
+		defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	}
 	awaitIdle()
 	loads := t.loads.Load()
 	var before, after runtime.MemStats
@@ -107,14 +112,19 @@ func (t *timer) round(gc *collector) cost {
 		t.run(keys)
 	}
 	wall := time.Since(start)
-	t.complete(last)
-	cpu := awaitIdle() + t.childCPU - cpuBefore
-	runtime.ReadMemStats(&after)
+	t.finish()
+	var cpu time.Duration
+	await("the values to be stored", func() bool {
+		cpu = awaitIdle() + t.childCPU - cpuBefore
+		runtime.ReadMemStats(&after)
+		return t.pattern != fresh || t.hasStored(len(keys))
+	})
 	t.verify(last)
 	expect(t.pattern != stored || t.loads.Load() == loads, errLoaded)
 
 	n := float64(t.calls)
-	fitting := n * float64(t.time) / float64(max(wall, cpu, 1))
+	// Other processes can inflate the wall time, and the idle instances the CPU time.
+	fitting := n * float64(t.time) / float64(max(min(wall, cpu), 1))
 	t.calls = int(max(1, min(fitting, 100*n, float64(t.maxCalls()))))
 	if t.longest != nil {
 		return cost{Wall: float64(t.longest())}

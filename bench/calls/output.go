@@ -81,8 +81,9 @@ func printJSON(out io.Writer, results []result) error {
 
 // describe returns what a reader needs to repeat a run. Call it first, because it includes the machine's load.
 func describe(s settings) string {
-	return fmt.Sprintf("Measured at commit %s with `go -C bench run ./calls -seed %d -rounds %d -time %v`.\nMachine: %s.",
-		report.Revision(), s.seed, s.rounds, s.time, report.ThisMachine().Describe())
+	command := fmt.Sprintf("go -C bench run ./calls -seed %d -rounds %d -time %v", s.seed, s.rounds, s.time)
+	return fmt.Sprintf("Measured at commit %s with `%s`.\nMachine: %s.",
+		report.Revision(), command, report.ThisMachine().Describe())
 }
 
 // publish writes the worst results into the block of a document.

@@ -31,7 +31,11 @@ func partitioned(t table) table {
 func openPartitioned[V any](f *fixture) (*imdgo.PartitionedMap[string, V], contents) {
 	m := must(imdgo.OpenPartitionedMap[string, V](f.cache(), f.newMapName(), f.mapOptions()...))
 	return m, contents{
-		fill:  filler(f, func(values map[string]V) error { return m.SetMany(ctx, values) }),
+		fill: filler(f, func(keys []string) {
+			check(m.SetMany(ctx, valuesOf[V](f, keys)))
+			must(m.GetMany(ctx, keys...))
+		}),
+		size:  func() int { return must(m.Len(ctx)) },
 		clear: func() { check(m.Clear(ctx)) },
 		has:   func(key string) bool { return exists(m.TTL(ctx, key)) },
 	}

@@ -53,6 +53,7 @@ func (s *source) store(keys []string) {
 		s.fill(keys)
 	}
 	s.finish()
+	await("the entries to be stored", func() bool { return s.hasStored(len(keys)) })
 }
 
 func (s *source) finish() {
@@ -95,13 +96,8 @@ func (s *source) prepare(calls int) (pieces [][]string) {
 	return pieces
 }
 
-// complete waits for the effects of a round's calls. last is the key of the last call.
-func (s *source) complete(last string) {
-	s.finish()
-	if s.pattern == fresh && s.has != nil {
-		await("the last value to be stored", func() bool { return s.has(last) })
-	}
-}
+// hasStored reports whether the side holds the n entries that it has been given.
+func (s *source) hasStored(n int) bool { return s.size == nil || s.size() >= n }
 
 // verify fails unless a round that removes entries has removed the one under key.
 func (s *source) verify(key string) {

@@ -22,6 +22,8 @@ type floor struct {
 	open opener
 }
 
+func (f floor) isOtter() bool { return strings.HasPrefix(f.name, "otter ") }
+
 // A row is a call with given inputs, on a given number of instances.
 type row struct {
 	call
@@ -90,7 +92,8 @@ type contents struct {
 	fill  func(keys []string)
 	clear func()
 	has   func(key string) bool
-	flush func() // finishes work that the calls have put off
+	size  func() int // counts the entries whose store has finished
+	flush func()     // finishes work that the calls have put off
 }
 
 // A body makes the calls for some keys on m.

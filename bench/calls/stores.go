@@ -22,10 +22,7 @@ func storeRows() []row {
 // storeContents opens the map of a store once more, because a store cannot write in batches.
 func storeContents(f *fixture, opts ...imdgo.MapOption) contents {
 	opts = append(opts, imdgo.SchemaVersion(1))
-	m := must(imdgo.OpenMap[string, []byte](f.cache(), f.mapName, opts...))
-	c := mapContents(f, m)
-	c.fill = filler(f, func(values map[string][]byte) error { return m.SetMany(ctx, values, imdgo.TTL(ttl)) })
-	return c
+	return mapContents(f, must(imdgo.OpenMap[string, []byte](f.cache(), f.mapName, opts...)))
 }
 
 func openCacheStore(f *fixture) (*cachestore.Store, contents) {
