@@ -103,20 +103,17 @@ var lifetimes = []call{
 	{"New + Cache.Leave", once, lifetime(silent, func(c *imdgo.Cache) error { return c.Leave(ctx) }), otterNew},
 }
 
-// formatted is like copied, for a string.
-var formatted string
-
-var sprint = floor{"fmt.Sprint of a number", plain(func(f *fixture) { formatted = fmt.Sprint(f.entries) })}
+var sprint = floor{"fmt.Sprint of a number", plain(func(f *fixture) { sink.text = fmt.Sprint(f.entries) })}
 
 var partialError = &imdgo.PartialError[string]{Partitions: map[int]error{1: imdgo.ErrTimeout}}
 
 var formatting = []call{
-	{"ChangeKind.String", stored, plain(func(*fixture) { formatted = imdgo.EntrySet.String() }), sprint},
-	{"EvictionPolicy.String", stored, plain(func(*fixture) { formatted = imdgo.LRU.String() }), sprint},
+	{"ChangeKind.String", stored, plain(func(*fixture) { sink.text = imdgo.EntrySet.String() }), sprint},
+	{"EvictionPolicy.String", stored, plain(func(*fixture) { sink.text = imdgo.LRU.String() }), sprint},
 	{"EvictionPolicy.MarshalText + EvictionPolicy.UnmarshalText", stored, plain(func(*fixture) {
 		check(new(imdgo.EvictionPolicy).UnmarshalText(must(imdgo.LRU.MarshalText())))
 	}), sprint},
-	{"PartialError.Error", stored, plain(func(*fixture) { formatted = partialError.Error() }), sprint},
+	{"PartialError.Error", stored, plain(func(*fixture) { sink.text = partialError.Error() }), sprint},
 	{"PartialError.Unwrap", stored, plain(func(*fixture) {
 		expect(len(partialError.Unwrap()) == 1, errMissed)
 	}), sprint},

@@ -10,7 +10,8 @@ import (
 	"github.com/inelpandzic/imdgo/admin"
 )
 
-// manyMapsRows returns the calls whose cost should not grow with the number of maps.
+// manyMapsRows returns the calls whose cost should not grow with the number of maps. The key and the tags that they
+// remove are absent, so that no round has to refill a thousand maps.
 func manyMapsRows() []row {
 	scaled := func(title string, open func(*fixture, *imdgo.Cache) side) call {
 		among := func(maps int) opener {

@@ -139,8 +139,8 @@ var mapEntries = []call{
 
 var mapBatchReads = []call{
 	{"Map.GetMany", stored, each(openMap[record], func(_ *fixture, m *records, keys []string) {
-		collected = m.GetMany(keys...)
-		expect(len(collected) == len(keys), errMissed)
+		sink.records = m.GetMany(keys...)
+		expect(len(sink.records) == len(keys), errMissed)
 	}), otterGetMany},
 }
 

@@ -29,9 +29,7 @@ func operatorRows() []row {
 }
 
 // memStats is the floor of the calls that a service makes to monitor itself.
-var memStats = floor{"runtime.ReadMemStats", plain(func(*fixture) { runtime.ReadMemStats(&readMemStats) })}
-
-var readMemStats runtime.MemStats
+var memStats = floor{"runtime.ReadMemStats", plain(func(*fixture) { runtime.ReadMemStats(&sink.memStats) })}
 
 func waitReady(_ *fixture, c *imdgo.Cache, _ []string) { check(c.WaitReady(ctx)) }
 func readStats(_ *fixture, c *imdgo.Cache, _ []string) { expect(c.Stats().Entries > 0, errMissed) }

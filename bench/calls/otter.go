@@ -117,22 +117,19 @@ func otterLen[V any]() floor {
 	})
 }
 
-// copied keeps the compiler from putting a copy on the stack.
-var copied []byte
-
 // imdgo returns a []byte that belongs to the caller, so otter's side of such a row makes a copy too.
 var (
 	otterHitCopy = otterFloor("GetIfPresent, and a copy", func(_ *fixture, c *otterBytes, keys []string) {
 		for _, key := range keys {
 			value, found := c.GetIfPresent(key)
 			expect(found, errMissed)
-			copied = bytes.Clone(value)
+			sink.bytes = bytes.Clone(value)
 		}
 	})
 	otterLoadCopy = otterFloor("Get, and a copy", func(f *fixture, c *otterBytes, keys []string) {
 		load := otter.LoaderFunc[string, []byte](loader[[]byte](f))
 		for _, key := range keys {
-			copied = bytes.Clone(must(c.Get(ctx, key, load)))
+			sink.bytes = bytes.Clone(must(c.Get(ctx, key, load)))
 		}
 	})
 	otterSetCopy = otterFloor("Set of a copy", func(f *fixture, c *otterBytes, keys []string) {
@@ -176,11 +173,11 @@ var (
 	})
 	otterGetMany = floor{"otter GetIfPresent, into a map", each(openOtter[record],
 		func(_ *fixture, c *otterRecords, keys []string) {
-			collected = make(map[string]record, len(keys))
+			sink.records = make(map[string]record, len(keys))
 			for _, key := range keys {
 				value, found := c.GetIfPresent(key)
 				expect(found, errMissed)
-				collected[key] = value
+				sink.records[key] = value
 			}
 		})}
 	otterLoadMany = floor{"otter BulkGet", each(openOtter[record], func(f *fixture, c *otterRecords, keys []string) {
@@ -195,6 +192,3 @@ var (
 		return plain(func(*fixture) { c.Stats() })(f)
 	}}
 )
-
-// collected is like copied, for a map.
-var collected map[string]record

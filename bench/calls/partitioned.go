@@ -83,8 +83,8 @@ var partitionedReads = []call{
 
 var partitionedBatchReads = []call{
 	{"PartitionedMap.GetMany", stored, each(openPartitioned[record], func(_ *fixture, m *partitions, keys []string) {
-		collected = must(m.GetMany(ctx, keys...))
-		expect(len(collected) == len(keys), errMissed)
+		sink.records = must(m.GetMany(ctx, keys...))
+		expect(len(sink.records) == len(keys), errMissed)
 	}), otterGetMany},
 }
 

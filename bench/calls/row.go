@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -94,6 +95,14 @@ type contents struct {
 	has   func(key string) bool
 	size  func() int // counts the entries whose store has finished
 	flush func()     // finishes work that the calls have put off
+}
+
+// sink keeps results on the heap, as a caller would.
+var sink struct {
+	bytes    []byte
+	text     string
+	records  map[string]record
+	memStats runtime.MemStats
 }
 
 // A body makes the calls for some keys on m.

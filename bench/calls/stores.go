@@ -45,7 +45,7 @@ func storeLoad(f *fixture, s *cachestore.Store, keys []string) {
 var cacheStoreCalls = []call{
 	{"cachestore.Get, hit", stored, on(openCacheStore, func(_ *fixture, s *cachestore.Store, keys []string) {
 		for _, key := range keys {
-			copied = must(s.Get(ctx, key))
+			sink.bytes = must(s.Get(ctx, key))
 		}
 	}), otterHitCopy},
 	{"cachestore.Get, miss", absent, on(openCacheStore, func(_ *fixture, s *cachestore.Store, keys []string) {
@@ -55,7 +55,7 @@ var cacheStoreCalls = []call{
 	}), otterMiss[[]byte]()},
 	{"cachestore.GetEntry", stored, on(openCacheStore, func(_ *fixture, s *cachestore.Store, keys []string) {
 		for _, key := range keys {
-			copied = must(s.GetEntry(ctx, key)).Value
+			sink.bytes = must(s.GetEntry(ctx, key)).Value
 		}
 	}), otterHitCopy},
 	{"cachestore.GetOrLoad, hit", stored, on(openCacheStore, storeLoad), otterLoadCopy},
