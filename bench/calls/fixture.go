@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"runtime"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/maypok86/otter/v2"
+
 	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/bench/internal/process"
 )
 
 // ctx is the context of all calls. It has no deadline, like that of a request, so the cache's own limits apply.
@@ -22,6 +24,7 @@ var ctx = context.Background()
 type session struct {
 	settings
 	cleanups
+	clock    *otter.CoarseClock  // otter's fastest clock
 	clusters map[string]*cluster // of the current group
 	maps     int                 // how many names newMapName has returned
 	program  string              // the path of the command imdgo, once it is built
@@ -42,9 +45,10 @@ type fixture struct {
 
 // runRows returns the results of the rows that succeed, worst first, and the errors of the others.
 func runRows(set settings, rows []row) (results []result, err error) {
-	ballast := make([]byte, liveHeap)
-	defer runtime.KeepAlive(ballast)
-	s := &session{settings: set, clusters: map[string]*cluster{}}
+	process.HoldServiceHeap()
+	clock := otter.NewCoarseClock(10 * time.Millisecond)
+	defer clock.Stop()
+	s := &session{settings: set, clock: clock, clusters: map[string]*cluster{}}
 	for i, r := range rows {
 		start := time.Now()
 		random := rand.New(rand.NewPCG(s.seed, 0))

@@ -6,7 +6,8 @@
 //
 // A row is named call/inputs/instances. Three instances run in this process, with a secret, over loopback. One
 // goroutine makes the calls, on a follower. otter has a size limit and an expiry, and gets the same keys and values.
-// It runs with GOMAXPROCS=1, which is its best case: given an idle core, it spends more time on recording its hits.
+// It runs at its best: with its coarse clock, and with GOMAXPROCS=1, because it would keep a spare core busy recording
+// its hits.
 //
 // The two sides of a row take turns in short rounds, so that a busy machine slows both, and the row reports the median
 // of the rounds' ratios. A round counts the CPU time and the allocations of the whole process until it is idle again.

@@ -13,9 +13,6 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/process"
 )
 
-// liveHeap is the memory that the process keeps alive besides its caches.
-const liveHeap = 64 << 20
-
 // A cost is what one call takes. Times are in nanoseconds.
 type cost struct {
 	CPU    float64 `json:"cpu_ns"`

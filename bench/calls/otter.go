@@ -22,6 +22,7 @@ func newOtter[K comparable, V any](f *fixture, recorder stats.Recorder) *otter.C
 	return must(otter.New(&otter.Options[K, V]{
 		MaximumSize:      entries + entries/4,
 		ExpiryCalculator: otter.ExpiryWriting[K, V](ttl),
+		Clock:            f.clock,
 		StatsRecorder:    recorder,
 	}))
 }

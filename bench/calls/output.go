@@ -21,35 +21,17 @@ var columns = []string{"call/inputs/instances", "ratio", "CPU", "wall", "allocat
 	"its allocations"}
 
 func (r result) cells() []string {
+	ratio := report.Count(r.Ratio)
+	wall := report.Duration(r.Imdgo.Wall)
 	if r.ByWall {
-		return []string{r.Name, number(r.Ratio), "", duration(r.Imdgo.Wall), "",
-			r.FloorName + ", which waits " + duration(r.Floor.Wall), "", ""}
+		floor := r.FloorName + ", which waits " + report.Duration(r.Floor.Wall)
+		return []string{r.Name, ratio, "", wall, "", floor, "", ""}
 	}
-	return []string{r.Name, number(r.Ratio), duration(r.Imdgo.CPU), duration(r.Imdgo.Wall), allocations(r.Imdgo),
-		r.FloorName, duration(r.Floor.CPU), allocations(r.Floor)}
+	return []string{r.Name, ratio, report.Duration(r.Imdgo.CPU), wall, allocations(r.Imdgo),
+		r.FloorName, report.Duration(r.Floor.CPU), allocations(r.Floor)}
 }
 
 func allocations(c cost) string { return strings.TrimSuffix(fmt.Sprintf("%.1f", c.Allocs), ".0") }
-
-func number(v float64) string {
-	switch {
-	case v < 10:
-		return fmt.Sprintf("%.2f", v)
-	case v < 100:
-		return fmt.Sprintf("%.1f", v)
-	}
-	return fmt.Sprintf("%.0f", v)
-}
-
-func duration(nanoseconds float64) string {
-	switch {
-	case nanoseconds < 1e3:
-		return number(nanoseconds) + " ns"
-	case nanoseconds < 1e6:
-		return number(nanoseconds/1e3) + " µs"
-	}
-	return number(nanoseconds/1e6) + " ms"
-}
 
 // worstMethods returns the first result of each of the first n methods, so that one method cannot fill the list.
 func worstMethods(results []result, n int) (worst []result) {
