@@ -19,6 +19,7 @@ const migrationStep = 2048
 type migration struct {
 	cursor uint64 // the entries up to this Entry.Number have moved
 	spans  []span // of the entries that follow, in order; several if the policy has changed again meanwhile
+	added  int    // the entries that have joined the last span since the last step
 }
 
 // A span is a range of entries that a former policy holds.
@@ -45,20 +46,34 @@ func (s *mapState) policyOf(e *store.Entry) eviction.Policy[*store.Entry] {
 	return s.policy
 }
 
-// migrate moves the next entries to the map's policy.
-func (s *mapState) migrate() {
+// addToPolicy adds a new entry. During a migration, it joins the entries that have yet to move, or it would be evicted
+// before them.
+func (s *mapState) addToPolicy(e *store.Entry) {
+	m := &s.migration
+	if m.isRunning() {
+		m.spans[len(m.spans)-1].last = e.Number()
+		m.added++
+	}
+	if policy := s.policyOf(e); policy != nil {
+		policy.Add(e)
+	}
+}
+
+// migrate takes a step, which moves entries of at least the given cost to the map's policy, or all that are left.
+func (s *mapState) migrate(cost int64) {
 	m := &s.migration
 	scratch := s.worklist.scratch
-	for moved := 0; moved < migrationStep && m.isRunning(); moved += len(scratch) {
+	count := migrationStep + m.added
+	m.added = 0
+	for (count > 0 || cost > 0) && m.isRunning() {
 		var reached uint64
 		var more bool
 		scratch, reached, more = s.entries.After(m.cursor, scratch)
-		last := m.spans[len(m.spans)-1].last
 		for _, e := range scratch {
-			if e.Number() <= last {
-				s.moveToPolicy(e)
-			}
+			s.moveToPolicy(e)
+			cost -= s.costOf(e)
 		}
+		count -= len(scratch)
 		clear(scratch)
 		m.cursor = reached
 		m.spans = slices.DeleteFunc(m.spans, func(former span) bool { return !more || former.last <= reached })
@@ -78,6 +93,17 @@ func (s *mapState) moveToPolicy(e *store.Entry) {
 	}
 }
 
+// migrateForVictims lets each migrating map offer victims of the given cost. Otherwise other maps would supply them,
+// even those that are evicted last.
+func (w *worklist) migrateForVictims(cost int64) {
+	for _, s := range w.busy {
+		if s.migration.isRunning() && s.policy != nil && !s.cleared {
+			s.migrate(cost)
+			w.evictable.Update(s)
+		}
+	}
+}
+
 // setPolicy changes the eviction policy. The new policy receives all entries in insertion order, as after a
 // restore. If it costs more, the map may exceed its own limits and the budget until the leader has evicted the excess.
 func (s *mapState) setPolicy(p command.Policy) {
@@ -89,7 +115,7 @@ func (s *mapState) setPolicy(p command.Policy) {
 	s.addCost(-s.cost) // subtract and re-add the cost, since the entries may become pinned or evictable
 	s.limits.policy = p
 	s.policy = s.newPolicy()
-	s.migrate()
+	s.migrate(0)
 	s.addCost(cost)
 	s.state.limit = max(s.state.limit, s.state.used) // raised until the excess is evicted; see adjustLimit
 }

@@ -49,3 +49,43 @@ func TestPolicyChangesInSteps(t *testing.T) {
 		}
 	}
 }
+
+// newMigratingLeader returns a full cache of 30 flags and many pages, whose policy has just changed.
+func newMigratingLeader(t *testing.T) *leader {
+	l := newLeader(t, 1)
+	l.fillMaps(30, "flags")
+	l.fillMaps(12*migrationStep, "pages")
+	l.limitTo(l.Account().Used)
+	l.proposeAll(declarePolicy("pages", command.LRU))
+	if !l.Planner.Rebuilding() {
+		t.Fatal("the leader would not advance the migration without writes")
+	}
+	return l
+}
+
+func TestLargeWriteDuringMigrationSparesTinyMaps(t *testing.T) {
+	l := newMigratingLeader(t)
+	large := put(mapNamed("pages"), "large", 1<<20)
+	for l.propose(command.Decisions{}, large)[0].Code == command.Retry {
+		if l.Index() > 1000 {
+			t.Fatal("the write finds no room")
+		}
+	}
+	if n := l.stateOf("flags").entries.Len(); n != 30 {
+		t.Errorf("%d of 30 flags are left", n)
+	}
+}
+
+func TestWritesDuringMigrationOutlastOlderEntries(t *testing.T) {
+	l := newMigratingLeader(t)
+	var keys []string
+	for l.Planner.Rebuilding() || l.Planner.Shrinking() {
+		keys = append(keys, fmt.Sprint("new", len(keys)))
+		l.proposeAll(put(mapNamed("pages"), keys[len(keys)-1], 1000))
+	}
+	for _, key := range keys {
+		if e, _ := l.stateOf("pages").peek([]byte(key)); e == nil {
+			t.Errorf("%s of %d new entries was evicted", key, len(keys))
+		}
+	}
+}

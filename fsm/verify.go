@@ -17,8 +17,8 @@ import (
 // log entry that contained it. All nodes compute the same Hash for the same Index.
 type Checksum struct{ Index, Hash uint64 }
 
-// A ChecksumTask is the rest of the work for one operation. It calls pace regularly, and gives up if that fails. It must
-// be run, in any goroutine, because it closes a view.
+// A ChecksumTask is the rest of the work for one operation. It calls pace regularly, and gives up if that fails. It
+// must be run, in any goroutine, because it closes a view.
 type ChecksumTask func(pace func() error)
 
 // checksums tracks the operations. They are numbered, because the index starts over in a new cluster.
@@ -42,7 +42,7 @@ func (m *Machine) startChecksum() {
 	m.checksums.tasks = append(m.checksums.tasks, func(pace func() error) {
 		defer view.Close()
 		sum, err := hashView(h, view, pace)
-		if err == nil { // otherwise the state was replaced or memory was short, and Verify starts over
+		if err == nil { // otherwise the state was replaced or the replica has stopped, and Verify starts over
 			m.finishChecksum(number, Checksum{index, sum})
 		}
 	})
@@ -54,7 +54,7 @@ func hashView(h stateHash, view *View, pace func() error) (sum uint64, err error
 	sum = h.finish(func(i int, visit func(*store.Entry, *store.Value)) {
 		mapErr := view.maps[i].each(func(e *store.Entry, v *store.Value) error {
 			visit(e, v)
-			unpaced += v.StoredBytes()
+			unpaced += int(e.HeapBytes()) + v.StoredBytes()
 			if unpaced < maxReadBytes {
 				return nil
 			}

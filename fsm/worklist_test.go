@@ -33,7 +33,7 @@ func fastestWrite(r *replica) time.Duration {
 		r.apply(1, &d, write)
 		r.Planner.HasExpiringEntries()
 		r.Planner.NextDue()
-		r.Planner.RebuildingIndex()
+		r.Planner.Rebuilding()
 		r.Planner.Shrinking()
 		shortest = min(shortest, time.Since(start))
 	}
@@ -99,7 +99,7 @@ func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
 	m := newReplica(t)
 	fill(m, n, func(int) int64 { return 0 })
 	m.deleteAllButEveryNth(0, n, keep)
-	if !m.Planner.RebuildingIndex() {
+	if !m.Planner.Rebuilding() {
 		t.Fatalf("%d of %d entries are left, but no rebuild has started", m.Table(sessions.Name).Len(), n)
 	}
 	stop := make(chan struct{})
@@ -120,7 +120,7 @@ func TestIndexRebuildWithConcurrentReaders(t *testing.T) {
 			}
 		})
 	}
-	for i := 0; m.Planner.RebuildingIndex(); i++ {
+	for i := 0; m.Planner.Rebuilding(); i++ {
 		if err := m.invariants(); err != nil {
 			t.Fatal(err)
 		}
@@ -158,7 +158,7 @@ func TestIndexFreesMemoryAfterShrinking(t *testing.T) {
 	fill(m, n, func(int) int64 { return 0 })
 	full := live() - empty
 	m.deleteAllButEveryNth(0, n, 1000)
-	for m.Planner.RebuildingIndex() {
+	for m.Planner.Rebuilding() {
 		m.do(m.Clock())
 	}
 	m.do(1000*hour, barrier()) // expires the operation results kept for deduplication

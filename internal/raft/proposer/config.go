@@ -113,8 +113,8 @@ type State interface {
 	HasExpiringEntries() bool
 	// NextDue returns the earliest time at which Due can be true, or false if there is none.
 	NextDue() (at int64, ok bool)
-	// RebuildingIndex reports whether any map's key index is being rebuilt.
-	RebuildingIndex() bool
+	// Rebuilding reports whether any map's key index or eviction policy is being rebuilt.
+	Rebuilding() bool
 	// Shrinking reports whether cache entries must be evicted to meet a lowered memory limit.
 	Shrinking() bool
 }

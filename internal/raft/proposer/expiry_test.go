@@ -25,7 +25,7 @@ type backlog struct {
 func (b *backlog) Due(int64) bool         { return b.expired.Load() > 0 }
 func (b *backlog) NextDue() (int64, bool) { return 0, b.Due(0) }
 func (*backlog) HasExpiringEntries() bool { return false }
-func (*backlog) RebuildingIndex() bool    { return false }
+func (*backlog) Rebuilding() bool         { return false }
 func (*backlog) Shrinking() bool          { return false }
 
 // lead runs a proposer until the test ends. applied is signaled for each batch with operations.
