@@ -14,15 +14,33 @@ const (
 	hashPause = 200 * time.Microsecond
 )
 
-// startChecksums hashes the entries in the background, if the last log entry has asked for that.
+// maxChecksums limits the checksums that run at once. A second one lets Verify start over without pausing writes.
+const maxChecksums = 2
+
+// startChecksums hashes the entries in the background, if the last log entry has asked for that. The caller holds mu.
 func (m *stateMachine) startChecksums() {
 	life := m.replica.life
 	for _, task := range m.group.State.TakeChecksumTasks() {
-		run := func() { task(newPace(life.ctx)) }
+		m.awaitChecksums(maxChecksums - 1)
+		done := make(chan struct{})
+		m.checksums = append(m.checksums, done)
+		run := func() {
+			defer close(done)
+			task(newPace(life.ctx))
+		}
 		started := life.calls.Go(run)
 		if !started {
 			run() // the replica has stopped, so the task soon closes its view
 		}
+	}
+}
+
+// awaitChecksums waits until only the latest n checksums can still be running. The caller holds mu, so writes pause.
+// The wait is as long as hashing the rest of the entries takes, which needs neither mu nor another node.
+func (m *stateMachine) awaitChecksums(n int) {
+	for len(m.checksums) > n {
+		<-m.checksums[0]
+		m.checksums = m.checksums[1:]
 	}
 }
 

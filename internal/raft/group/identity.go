@@ -1,6 +1,7 @@
 package group
 
 import (
+	"sync"
 	"sync/atomic"
 
 	"github.com/inelpandzic/imdgo/internal/raft/datadir"
@@ -20,6 +21,8 @@ type Identity struct {
 	Incarnation transport.Incarnation
 
 	cluster atomic.Uint64
+	joinID  sync.Once // sets nodeID
+	nodeID  transport.NodeID
 }
 
 // NewIdentity returns the identity stored in dir, or a new one if dir is nil.
@@ -43,5 +46,8 @@ func (id *Identity) Cluster() transport.ClusterID { return transport.ClusterID(i
 // SetCluster assigns this incarnation to a cluster. It must not already belong to a different one.
 func (id *Identity) SetCluster(cluster transport.ClusterID) { id.cluster.Store(uint64(cluster)) }
 
-// ID returns the node ID of this incarnation.
-func (id *Identity) ID() transport.NodeID { return transport.NewNodeID(id.Name, id.Incarnation) }
+// ID returns the node ID of this incarnation. Name and Incarnation must not change afterwards.
+func (id *Identity) ID() transport.NodeID {
+	id.joinID.Do(func() { id.nodeID = transport.NewNodeID(id.Name, id.Incarnation) })
+	return id.nodeID
+}

@@ -76,15 +76,19 @@ func (m *stateMachine) usage() Usage {
 	return m.usageLocked()
 }
 
-// keepWithinBudget frees overwritten values until the memory usage is within the budget. It first drops the
-// change events queued for watchers, then aborts the point-in-time views that users have open, and finally
-// aborts the snapshot being written or sent. The caller must hold m.mu, so that no other goroutine observes
-// usage above the budget.
+// keepWithinBudget frees overwritten values until the memory usage is within the budget. It first waits for
+// any checksum, then drops the change events queued for watchers, then aborts the point-in-time views that users have
+// open, and finally aborts the snapshot being written or sent. The caller must hold m.mu, so that no other goroutine
+// observes usage above the budget.
 func (m *stateMachine) keepWithinBudget() {
 	for m.group.State.Balancer.Retains() {
 		u := m.usageLocked()
 		if u.Accounted <= u.Budget {
 			return
+		}
+		if len(m.checksums) > 0 {
+			m.awaitChecksums(0)
+			continue
 		}
 		dropped := m.group.State.ChangeLogs.Drop()
 		if dropped {
