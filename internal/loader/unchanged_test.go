@@ -168,8 +168,8 @@ func TestLoadThatSpansACrashIsNotStoredInAPartition(t *testing.T) {
 func TestStoreDoesNotOvertakeAPendingInvalidation(t *testing.T) {
 	run(t, 3, func(f *fixture) {
 		maps := f.warm(0)
-		f.cluster.Delay(f.nodes[0].Name, f.nodes[1].Name, 2*storeInterval)
-		time.Sleep(time.Until(time.Now().Truncate(storeInterval).Add(storeInterval + ms)))
+		f.cluster.Delay(f.nodes[0].Name, f.nodes[1].Name, 2*writeBackInterval)
+		time.Sleep(time.Until(time.Now().Truncate(writeBackInterval).Add(writeBackInterval + ms)))
 		f.start(maps[1], 1, returning(100, 0)).want(100)
 		for _, key := range []int{2, 1} {
 			f.calls.Go(func() { f.wantErr(maps[1].Invalidate(bg, key), nil) })

@@ -9,17 +9,17 @@ import (
 
 const (
 	// A window is as large as it must be to carry windowRate bytes per second, but between minWindow and maxWindow
-	// bytes. A store takes up to three round trips, in each of which the leader commits at most 256 KiB.
+	// bytes. A write-back takes up to three round trips, in each of which the leader commits at most 256 KiB.
 	windowRate = 5 << 20
 	minWindow  = 128 << 10
 	maxWindow  = 768 << 10
-	// A store is skipped after it has waited for room for minWindowWait plus windowWaitRounds times the latency,
+	// A write-back is skipped after it has waited for room for minWindowWait plus windowWaitRounds times the latency,
 	// since a burst takes longer over a distance. It never waits for longer than maxWindowWait.
 	minWindowWait    = 3 * time.Second
 	maxWindowWait    = 15 * time.Second
 	windowWaitRounds = 64
-	// maxWindowUse is how long a store to a partition counts against its window. Otherwise one unavailable
-	// partition would block all others until its stores time out.
+	// maxWindowUse is how long a write-back to a partition counts against its window. Otherwise one unavailable
+	// partition would block all others until its write-backs time out.
 	maxWindowUse = 3 * time.Second
 )
 
@@ -27,13 +27,13 @@ const (
 // on its own link. It serves the newest store first. The zero value is an empty window.
 type window struct {
 	mu       sync.Mutex
-	inFlight int       // bytes; at least size() while any store waits
+	inFlight int       // bytes; at least size() while any write-back waits
 	waiting  list.List // of *windowWaiter, oldest first
-	// latency is the shortest duration of a store since the window was last empty, so it excludes the queues that
+	// latency is the shortest duration of a write-back since the window was last empty, so it excludes the queues that
 	// the window itself causes.
 	latency time.Duration
-	// measured is true once a store has succeeded since the window was last empty. observe sets it, and release clears
-	// it. While it is false, latency is from the time before: size still uses it, but stores may wait for
+	// measured is true once a write-back has succeeded since the window was last empty. observe sets it, and release
+	// clears it. While it is false, latency is from the time before: size still uses it, but stores may wait for
 	// maxWindowWait.
 	measured bool
 }
@@ -58,7 +58,7 @@ func (w *window) observe(took time.Duration) {
 	}
 }
 
-// extraWait returns how long a store may wait beyond minWindowWait.
+// extraWait returns how long a write-back may wait beyond minWindowWait.
 func (w *window) extraWait() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

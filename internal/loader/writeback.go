@@ -20,27 +20,27 @@ import (
 
 // Suppose that node A has loaded the price of tea, which B and C should get too. That takes a write through the leader.
 // If A's caller waited for it, a miss would be slower than in a local cache. So the caller normally returns first, and
-// the store runs in the background. In a cold start, A loads faster than the cluster replicates, so the write-backs
-// are bounded: beyond one limit, callers wait briefly, and beyond another, stores are skipped.
+// the write-back runs in the background. In a cold start, A loads faster than the cluster replicates, so the
+// write-backs are bounded: beyond one limit, callers wait briefly, and beyond another, they are skipped.
 //
-// While the store is on its way, B may commit a new price, and invalidate tea. If the store landed after that removal,
-// every node would serve the old price until its TTL. So the write is conditional: the state machine rejects it if the
-// key or one of its tags has changed since the load started.
+// While the write-back is on its way, B may commit a new price, and invalidate tea. If the write-back landed after that
+// removal, every node would serve the old price until its TTL. So the write is conditional: the state machine rejects
+// it if the key or one of its tags has changed since the load started.
 
 const (
-	// maxStoreWait is the longest time for which any call waits for a store.
-	maxStoreWait = 100 * time.Millisecond
-	// storeInterval is how often a node sends the values that nobody waits for. All nodes do so at the same multiples
-	// of it, so that the values share messages and log entries.
-	storeInterval = 50 * time.Millisecond
+	// maxWriteBackWait is the longest time for which any call waits for a write-back.
+	maxWriteBackWait = 100 * time.Millisecond
+	// writeBackInterval is how often a node sends the values that nobody waits for. All nodes do so at the same
+	// multiples of it, so that the values share messages and log entries.
+	writeBackInterval = 50 * time.Millisecond
 	// recentWrites is the number of writes to the cluster for which a removal counts as recent; see followsRemoval.
 	recentWrites = 16
 
-	// maxUnawaitedBytes limits the memory of the stores for which no caller has waited. Each counts as its values plus
-	// goroutineOverhead. Beyond it, callers wait, which slows the misses down.
+	// maxUnawaitedBytes limits the memory of the write-backs for which no caller has waited. Each counts as its values
+	// plus goroutineOverhead. Beyond it, callers wait, which slows the misses down.
 	maxUnawaitedBytes = 4 << 20
-	// maxLateBytes limits, by the same count, the stores that continue after maxStoreWait. Beyond it, they are skipped.
-	// One large GetOrLoadMany alone never exceeds it, because its [quota] has bounded those values already.
+	// maxLateBytes limits, by the same count, the write-backs that continue after maxWriteBackWait. Beyond it, they are
+	// skipped. One large GetOrLoadMany alone never exceeds it, because its [quota] has bounded those values already.
 	maxLateBytes      = 32 << 20
 	goroutineOverhead = 16 << 10
 	// writeOverhead is added to the size of a write in a [window], which thus also limits their number.
@@ -50,8 +50,8 @@ const (
 	maxStoreAttempts = 8
 )
 
-// storeLimits bounds the write-backs of a node.
-type storeLimits struct {
+// writeBackLimits bounds the write-backs of a node.
+type writeBackLimits struct {
 	unawaitedBytes, lateBytes atomic.Int64
 	replicated, partitioned   window
 }
@@ -60,23 +60,23 @@ type storeLimits struct {
 type writeBack struct {
 	values, removals []*flight
 	loadEnd          node.Moment
-	unawaitedBytes   int64         // its part of storeLimits.unawaitedBytes
+	unawaitedBytes   int64         // its part of writeBackLimits.unawaitedBytes
 	hurry            chan struct{} // signals that a call waits for it
 	done             chan struct{} // closed when it has ended; nil if it has no values
 
-	// isAwaited is true if the callers wait for the store, for at most maxStoreWait. prepareStore sets it once. It is
-	// false if there is nothing to write.
+	// isAwaited is true if the callers wait for the write-back, for at most maxWriteBackWait. prepareWriteBack sets it
+	// once. It is false if there is nothing to write.
 	//
-	// Usually the callers do not wait, because local values stand in for the entries until the store ends. They wait
-	// if:
+	// Usually the callers do not wait, because local values stand in for the entries until the write-back ends. They
+	// wait if:
 	//   - no local value can stand in: for a removal, in a partitioned map, or if the value was not kept;
 	//   - waiting costs nothing: in a refresh, or on a single node;
 	//   - more than maxUnawaitedBytes are pending, so that the misses must slow down.
 	isAwaited bool
 }
 
-// prepareStore keeps the loaded values of a batch on this node, and decides what to write.
-func (f *fetch) prepareStore(b *batch) {
+// prepareWriteBack keeps the loaded values of a batch on this node, and decides what to write.
+func (f *fetch) prepareWriteBack(b *batch) {
 	b.loadEnd = f.group.node.Now()
 	unavailable := b.checkWritable()
 	var cacheable []*flight
@@ -98,7 +98,7 @@ func (f *fetch) prepareStore(b *batch) {
 			}
 		}
 	}
-	f.registerWriteBack(b) // first, so that a caller that finds a local value also finds its store
+	f.registerWriteBack(b) // first, so that a caller that finds a local value also finds its write-back
 	areKept := true
 	for _, fl := range cacheable {
 		isKept := f.keep(fl)
@@ -152,8 +152,8 @@ func (fl *flight) obsoletesEntry() bool {
 	return isReplacement && r.panic == nil && !r.failed
 }
 
-// registerWriteBack lets other calls find the write-back of b. Of two loads of a key, the one that started later counts,
-// as in the local cache: an invalidation may have overtaken the other.
+// registerWriteBack lets other calls find the write-back of b. Of two loads of a key, the one that started later
+// counts, as in the local cache: an invalidation may have overtaken the other.
 func (f *fetch) registerWriteBack(b *batch) {
 	if len(b.values) == 0 {
 		return
@@ -173,14 +173,14 @@ func (f *fetch) registerWriteBack(b *batch) {
 
 // runWriteBack performs the writes of a batch.
 func (f *fetch) runWriteBack(b *batch) {
-	defer f.finishStore(b)
+	defer f.finishWriteBack(b)
 	if len(b.values)+len(b.removals) == 0 {
 		return
 	}
 	isUrgent := b.isAwaited || b.leases != nil || f.followsRemoval(b)
 	if !isUrgent {
 		select {
-		case <-time.After(wait.UntilNextTick(storeInterval)):
+		case <-time.After(wait.UntilNextTick(writeBackInterval)):
 		case <-b.hurry:
 		case <-f.Engine.Closing().Done():
 		}
@@ -189,10 +189,10 @@ func (f *fetch) runWriteBack(b *batch) {
 	defer skip()
 	lateBytes := &f.group.limits.lateBytes
 	memory := b.memory()
-	late := panics.AfterFunc(f.Engine.Fail, maxStoreWait, func() {
+	late := panics.AfterFunc(f.Engine.Fail, maxWriteBackWait, func() {
 		f.group.end(b.flights, false)
 		if b.leases != nil { // writes may be stuck although the leader responds to lease requests
-			b.leases.ReleaseAfter(f.responseTimeout() - maxStoreWait)
+			b.leases.ReleaseAfter(f.responseTimeout() - maxWriteBackWait)
 		}
 		others := lateBytes.Add(memory) - f.lateBytes.Add(memory)
 		if others > maxLateBytes {
@@ -208,12 +208,12 @@ func (f *fetch) runWriteBack(b *batch) {
 }
 
 // followsRemoval reports whether a key of b was removed shortly before its load. Such a key is probably in use, and
-// every node that misses it before the store makes a query of its own.
+// every node that misses it before the write-back makes a query of its own.
 //
 // Leaving early costs a log entry. A lease for such loads would save more queries, but one node with a slow database
 // connection would then delay the others.
 //
-// The age of a removal counts in writes, so after a mass invalidation, only the first stores leave early.
+// The age of a removal counts in writes, so after a mass invalidation, only the first write-backs leave early.
 func (f *fetch) followsRemoval(b *batch) bool {
 	if f.keyTag != nil { // in an invalidation map, each node makes its own query anyway
 		return false
@@ -224,8 +224,8 @@ func (f *fetch) followsRemoval(b *batch) bool {
 	})
 }
 
-// finishStore releases everything that a batch holds. It may be called repeatedly.
-func (f *fetch) finishStore(b *batch) {
+// finishWriteBack releases everything that a batch holds. It may be called repeatedly.
+func (f *fetch) finishWriteBack(b *batch) {
 	if b.leases != nil {
 		b.leases.Release()
 	}
@@ -256,7 +256,8 @@ func (g *Group) writeBackOf(key loaded.Key) *batch {
 	return g.writeBacks[key]
 }
 
-// AwaitWriteBack implements [kv.Observer]. It sends the store without delay, and waits for at most maxStoreWait.
+// AwaitWriteBack implements [kv.Observer]. It sends the write-back without delay, and waits for at most
+// maxWriteBackWait.
 func (g *Group) AwaitWriteBack(ctx context.Context, name, key string) {
 	b := g.writeBackOf(loaded.Key{Map: name, Key: key})
 	if b == nil {
@@ -265,7 +266,7 @@ func (g *Group) AwaitWriteBack(ctx context.Context, name, key string) {
 	wait.Notify(b.hurry)
 	select {
 	case <-b.done:
-	case <-time.After(maxStoreWait):
+	case <-time.After(maxWriteBackWait):
 	case <-ctx.Done():
 	}
 }
@@ -293,10 +294,10 @@ func sizeOf(flights ...*flight) (size int) {
 	return size
 }
 
-// memory returns the approximate memory that the store takes while it is pending.
+// memory returns the approximate memory that the write-back takes while it runs.
 func (p *writeBack) memory() int64 { return int64(sizeOf(p.values...) + goroutineOverhead) }
 
-// splitWrites divides the store into writes. The removals form one of their own, because they are not optional.
+// splitWrites divides the write-back into writes. The removals form one of their own, because they are not optional.
 func (p *writeBack) splitWrites() (writes [][]*flight) {
 	room := 0
 	for _, fl := range p.values {
@@ -385,8 +386,8 @@ func (f *fetch) storeUnchanged(b *batch, flights []*flight) (discarded int, _ er
 			}
 		}
 		start := time.Now()
-		// The write is not canceled with the store: its bytes would still be on their way, and must keep their room in
-		// the window.
+		// The write is not canceled with the write-back: its bytes would still be on their way, and must keep their
+		// room in the window.
 		conflicts, failed, err := b.shard.SetIfUnchanged(context.Background(), values, since, b.stamp.TagsSince(),
 			b.loadEnd, f.ttl)
 		if err == nil && len(values) > 0 {

@@ -156,7 +156,7 @@ func TestCallerDoesNotMissALoadThatEndsAsItArrives(t *testing.T) {
 	for _, pause := range []time.Duration{2 * quick, settle} {
 		run(t, 3, func(f *fixture) {
 			m := f.pausingMap()
-			time.Sleep(wait.UntilNextTick(storeInterval)) // the next stores leave a whole interval later
+			time.Sleep(wait.UntilNextTick(writeBackInterval)) // the next stores leave a whole interval later
 			m.read(f, 1)
 			f.calls.Go(func() { m.read(f, 2) })
 			synctest.Wait()

@@ -29,7 +29,7 @@ func TestStoresOfQuickLoadsLeaveTogether(t *testing.T) {
 	run(t, 3, func(f *fixture) {
 		maps := f.warm(quick)
 		before := maps[0].Len()
-		time.Sleep(wait.UntilNextTick(storeInterval))
+		time.Sleep(wait.UntilNextTick(writeBackInterval))
 		for key := range 4 {
 			f.read(maps[1], key, newDatabase(quick))
 			time.Sleep(10 * ms)
@@ -47,7 +47,7 @@ func TestNodesShareTheReloadOfAKeyInUse(t *testing.T) {
 				db := newDatabase(quick)
 				maps := f.warm(quick, tagged)
 				f.must(maps[0].Set(bg, 1, 1))
-				time.Sleep(wait.UntilNextTick(storeInterval))
+				time.Sleep(wait.UntilNextTick(writeBackInterval))
 				f.must(remove(f.nodes[1].Cache, maps[1], 1))
 				for _, m := range slices.Backward(maps) {
 					time.Sleep(4 * roundTrip)
@@ -65,11 +65,11 @@ func TestMassInvalidationHurriesOnlyItsFirstStores(t *testing.T) {
 		m := f.warm(quick)[1]
 		f.must(m.InvalidateAll(bg))
 		for key := range recentWrites + 2 {
-			time.Sleep(wait.UntilNextTick(storeInterval))
+			time.Sleep(wait.UntilNextTick(writeBackInterval))
 			f.start(m, key, returning(100, quick)).want(100).after(quick, 0)
 			time.Sleep(10 * ms)
 			f.equal(fmt.Sprint("store ", key, " has left at once"), m.Len() > key, key < recentWrites)
-			time.Sleep(storeInterval)
+			time.Sleep(writeBackInterval)
 		}
 	})
 }
@@ -82,7 +82,7 @@ func TestInvalidationMapHurriesNoStore(t *testing.T) {
 			f.start(m, key, returning(100, quick)).want(100)
 		}
 		time.Sleep(settle)
-		time.Sleep(wait.UntilNextTick(storeInterval))
+		time.Sleep(wait.UntilNextTick(writeBackInterval))
 		f.must(m.Invalidate(bg, 1))
 		before := f.nodes[0].Cache.Stats().Entries
 		f.start(m, 1, returning(101, quick)).want(101)
