@@ -69,12 +69,12 @@ type Queue struct {
 	numBlocked  atomic.Int64 // the calls that wait for either
 	leaderKnown atomic.Bool
 
-	mu          sync.Mutex // guards the fields below, and every queued batch
-	batches     []*batch   // in sequence order; see openBatch
-	nextSeq     uint64     // the next sequence number
-	epoch       uint64     // incremented by Restart and Close
-	closeErr    error      // the error passed to Close; nil while open
-	freeBuffers []buffers  // recycled from applied batches
+	mu          sync.Mutex            // guards the fields below, and every queued batch
+	batches     []*batch              // in sequence order; see openBatch
+	nextSeq     uint64                // the next sequence number
+	epoch       uint64                // incremented by Restart and Close
+	closeErr    atomic.Pointer[error] // the error passed to Close; nil while open
+	freeBuffers []buffers             // recycled from applied batches
 	gatherer    gatherer
 
 	failFastCancels map[context.Context]context.CancelCauseFunc // contexts that Interrupt cancels; see UntilQuorumLost
@@ -114,8 +114,8 @@ func (q *Queue) add(d deadline, size int, encode Encode, c constraints) (*batch,
 	optional := isOptional(d.ctx)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.closeErr != nil {
-		return nil, 0, nil, q.closeErr
+	if err := q.Err(); err != nil {
+		return nil, 0, nil, err
 	}
 	maxBytes := int(min(maxBatchBytes, q.cfg.MaxEntrySize()/2))
 	b, later := q.openBatch(optional)

@@ -41,14 +41,15 @@ func (q *Queue) Close(err, unknownErr error) { q.reset(err, unknownErr) }
 func (q *Queue) Reopen() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.closeErr = nil
+	q.closeErr.Store(nil)
 }
 
-// Err returns the error with which the queue was closed, or nil if it is open.
+// Err returns the error with which the queue was closed, or nil if it is open. It takes no lock, because reads call it.
 func (q *Queue) Err() error {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.closeErr
+	if err := q.closeErr.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 func (q *Queue) reset(err, unknownErr error) {
@@ -56,7 +57,7 @@ func (q *Queue) reset(err, unknownErr error) {
 	defer q.mu.Unlock()
 	q.epoch++
 	if err != nil {
-		q.closeErr = err
+		q.closeErr.Store(&err)
 		defer q.sweeper.Stop() // deferred, so that the timer still wakes the callers if cancelAttempt panics
 	}
 	var kept []*batch

@@ -59,6 +59,14 @@ func (r reader) forEntries() reader {
 	return r
 }
 
+// mayServeEntries reports whether GetEntry may use r, which is a result of forEntries.
+func (r *reader) mayServeEntries() bool {
+	if r.table == nil || r.m.Engine.Err() != nil {
+		return false
+	}
+	return !r.m.needsContact || r.guarantee.Bounded || r.m.hasContact()
+}
+
 // mayRead reports whether a local read may return the entry under key.
 func (r *reader) mayRead(key string) bool { return r.m.isWithin(r.guarantee) && !r.m.local.Hides(key) }
 

@@ -14,16 +14,19 @@ import (
 
 // This file implements the reads of a [Typed].
 
-// Get reads the local value under key in a replicated map into *v, which must be zero.
-func (t *Typed[K, V]) Get(key K, v *V) (hit bool) { return t.get(&t.reader, key, v, nil) }
-
-// get implements Get for one of t's readers, in the five steps of ARCHITECTURE.md. It also fills in meta, unless that
-// is nil. This is the hot path: for an entry in the read table, it takes no lock, and allocates nothing unless it must
-// decode or copy the value.
-func (t *Typed[K, V]) get(r *reader, key K, v *V, meta *Meta) (hit bool) {
+// Get reads the local value under key in a replicated map into *v, which must be zero, in the five steps of
+// ARCHITECTURE.md. meta is nil, except for GetEntry.
+//
+// This is the hot path. For an entry in the read table, it allocates nothing unless it must decode or copy the value,
+// and takes no lock, except for a map's first read after a [tally] has been summed.
+func (t *Typed[K, V]) Get(key K, v *V, meta *Meta) (hit bool) {
+	r := &t.reader
+	if meta != nil {
+		r = &t.entryReader
+	}
 	defer func() {
 		if !hit { // skip the cost of recover on a hit
-			r.m.Engine.failOnPanic(recover())
+			t.m.Engine.failOnPanic(recover())
 		}
 	}()
 	k, isString := t.keys.AsString(key)
@@ -44,13 +47,20 @@ func (t *Typed[K, V]) get(r *reader, key K, v *V, meta *Meta) (hit bool) {
 	} else {
 		found = r.table.Find(r.kind, k)
 	}
+	if found.Value == nil && hadWriteBacks {
+		return t.getWriteBack(r, true, k, v)
+	}
 	if found.Value == nil {
-		return t.getWriteBack(r, hadWriteBacks, k, v)
+		if meta != nil {
+			meta.isAbsent = true
+		}
+		return r.miss()
 	}
 
 	// 3. Check the expiry. An entry is due if it has expired, or needs a renewal. GetOrLoad also checks whether the
 	// entry may need a reload or a refresh.
-	due := r.node.Expired(found.Expiry() - r.renewThreshold)
+	dueAt := found.Expiry() - r.renewThreshold
+	due := !r.node.IsFarOff(dueAt) && r.node.Expired(dueAt)
 	if due {
 		found = r.recheckExpiry(found)
 		if found.Value == nil {
@@ -111,7 +121,7 @@ func (t *Typed[K, V]) GetMany(keys []K) map[K]V {
 	values := make(map[K]V, len(keys))
 	for _, key := range keys {
 		var v V
-		if t.Get(key, &v) {
+		if t.Get(key, &v, nil) {
 			values[key] = v
 		}
 	}
@@ -161,16 +171,19 @@ func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h
 	return v, h, err
 }
 
-// GetEntry is Read with the application's context. It fills in *v, which must be zero, and *meta. A local hit does not
-// pay for [guard.Context], and in a replicated map, it is normally a [Typed.Get].
+// GetEntry is Read with the application's context. It fills in *v and *meta, which must be zero. A local hit does not
+// pay for [guard.Context], and in a replicated map, a hit or a miss is normally a [Typed.Get].
 func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions, v *V, meta *Meta) (err error) {
 	isPlain := !opts.Explicit && opts.Err == nil && guard.IsActive(ctx)
-	r := &t.entryReader
-	if isPlain && r.table != nil && t.m.Engine.Err() == nil {
-		hasContact := !t.m.needsContact || r.guarantee.Bounded || t.m.hasContact()
-		hit := hasContact && t.get(r, key, v, meta)
+	if isPlain && t.entryReader.mayServeEntries() {
+		before := t.m.replicaState()
+		hit := t.Get(key, v, meta)
 		if hit {
 			return nil
+		}
+		if meta.isAbsent && t.m.trustsMiss(before) && t.m.Engine.Err() == nil && t.m.checkType() == nil {
+			t.miss()
+			return errs.ErrNotFound
 		}
 	}
 	if opts.Err == nil {

@@ -100,10 +100,7 @@ func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 		return nil, m.Wrap(opUpdate, err)
 	}
 	queue := updateKey{s, strings.Clone(key.Encoded)} // the queue can outlive its first caller
-	done := m.Engine.expectMembers(m.waitsForAll)
-	err = m.Engine.updates.do(ctx, queue, u)
-	done()
-	if err != nil {
+	if err := m.submitUpdate(ctx, queue, u); err != nil {
 		return nil, err
 	}
 	if u.panic != nil {
@@ -114,6 +111,12 @@ func (m *Map) update(ctx context.Context, key Key, opts WriteOptions,
 	}
 	m.awaitMembers(ctx)
 	return u.changeErr, nil
+}
+
+func (m *Map) submitUpdate(ctx context.Context, queue updateKey, u *update) error {
+	done := m.Engine.expectMembers(m.waitsForAll)
+	defer done() // the caller's function may call runtime.Goexit
+	return m.Engine.updates.do(ctx, queue, u)
 }
 
 // newContent validates the value that an update has computed. An oversized value is rejected here,

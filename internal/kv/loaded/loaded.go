@@ -1,5 +1,5 @@
-// Package loaded holds loaded values on one node: until the cluster has stored them, or for a while if it does not. That
-// happens in an outage, with a full budget, under load, or while another release needs the key's entry.
+// Package loaded holds loaded values on one node: until the cluster has stored them, or for a while if it does not.
+// That happens in an outage, with a full budget, under load, or while another release needs the key's entry.
 //
 // A value is valid only while neither its key nor its tags have changed since its load started. The cache applies this
 // node's own writes and invalidations. Each [Value] carries what its reader needs to check for those of other nodes.
@@ -121,7 +121,7 @@ type Memory interface {
 	OnShrink(func())
 }
 
-// Cache is an LRU cache whose size is limited to [Store.MaxLocalBytes]. That limit shrinks as the
+// Cache is an LRU cache whose size is limited to [Engine.MaxLocalBytes]. That limit shrinks as the
 // replicated entries grow. A Cache is safe for concurrent use.
 type Cache struct {
 	engine Engine
