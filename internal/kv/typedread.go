@@ -84,7 +84,7 @@ func (t *Typed[K, V]) Get(key K, v *V, meta *Meta) (hit bool) {
 		return t.getWriteBack(r, hadWriteBacks, k, v)
 	}
 	if meta != nil {
-		*meta = r.m.Meta(found.Value.Version(), found.Value.Expiry())
+		*meta = Meta{Version: found.Value.Version(), Expiry: found.Value.Expiry()}
 	}
 
 	// 5. Record the read.
@@ -173,7 +173,7 @@ func (t *Typed[K, V]) Read(ctx context.Context, key K, opts ReadOptions) (v V, h
 
 // GetEntry is Read with the application's context. It fills in *v and *meta, which must be zero. A local hit does not
 // pay for [guard.Context], and in a replicated map, a hit or a miss is normally a [Typed.Get].
-func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions, v *V, meta *Meta) (err error) {
+func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts *ReadOptions, v *V, meta *Meta) (err error) {
 	isPlain := !opts.Explicit && opts.Err == nil && guard.IsActive(ctx)
 	if isPlain && t.entryReader.mayServeEntries() {
 		before := t.m.replicaState()
@@ -187,7 +187,7 @@ func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions, v *
 		}
 	}
 	if opts.Err == nil {
-		opts.Err = t.m.awaitContact(ctx, &opts)
+		opts.Err = t.m.awaitContact(ctx, opts)
 	}
 	var h Hit
 	if isPlain && t.table == nil && opts.Err == nil {
@@ -196,15 +196,15 @@ func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts ReadOptions, v *
 	if h.Found() && t.format.CanRead(h.Format) {
 		*v, err = t.DecodeHit(context.Background(), &h)
 	} else {
-		*v, h, err = t.Read(guard.Context(ctx), key, opts)
+		*v, h, err = t.Read(guard.Context(ctx), key, *opts)
 	}
-	*meta = t.m.Meta(h.Version, h.Expiry)
+	*meta = Meta{Version: h.Version, Expiry: h.Expiry}
 	return err
 }
 
 // Find is like GetEntry, but returns ErrNotFound for a foreign entry.
 func (t *Typed[K, V]) Find(ctx context.Context, key K) (v V, err error) {
-	err = t.GetEntry(ctx, key, ReadOptions{}, &v, new(Meta))
+	err = t.GetEntry(ctx, key, new(ReadOptions), &v, new(Meta))
 	if _, foreign := err.(schemaError); foreign {
 		err = errs.ErrNotFound
 	}

@@ -134,9 +134,8 @@ func (m *Map) newEntry(key string, stored []byte, e *group.Entry) Entry {
 			text = converted
 		}
 	}
-	meta := m.kv.Meta(e.Version, e.Expiry)
-	return Entry{Key: key, JSON: text, Stored: stored, Raw: encoding == value.Raw, Version: meta.Version,
-		ExpiresAt: meta.ExpiresAt}
+	return Entry{Key: key, JSON: text, Stored: stored, Raw: encoding == value.Raw, Version: e.Version,
+		ExpiresAt: m.kv.ExpiresAt(e.Expiry)}
 }
 
 // Delete removes the entries under keys. In an invalidation map, it removes their values from all members.
