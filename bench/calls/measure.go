@@ -199,12 +199,23 @@ type collector struct {
 
 // newCollector times a collection. With GOGC=100, one runs whenever a program has allocated as much as is live.
 func newCollector() *collector {
+	touchHeap()
 	runtime.GC() // frees the garbage of the setup
 	before := awaitIdle()
 	runtime.GC()
 	cpu := awaitIdle() - before
 	live := readMetric("/gc/heap/live:bytes")
 	return &collector{live: live, perByte: float64(cpu) / float64(live)}
+}
+
+// touchHeap makes the memory resident that the next rounds will allocate. A service reuses its heap, whereas page
+// faults would add the same time to both sides, and pull the ratio towards 1.
+func touchHeap() {
+	runtime.GC()
+	garbage := make([]byte, process.ServiceHeapBytes)
+	for i := 0; i < len(garbage); i += os.Getpagesize() {
+		garbage[i] = 1
+	}
 }
 
 // collectIfDue lets the next round reuse memory, as it would with the collector on.
