@@ -15,6 +15,9 @@ func (System) Now() time.Time { return time.Now() }
 // Elapsed implements [Source]. It follows CLOCK_BOOTTIME, which includes time spent suspended, unlike the
 // CLOCK_MONOTONIC that package time uses.
 func (System) Elapsed() time.Duration {
+	if elapsed, ok := systemUptime.sinceRecentCheck(time.Since(start)); ok {
+		return elapsed
+	}
 	now := time.Now()
 	if inBubble(now) { // a test is using a cache that it created outside the bubble
 		return sinceBoot()

@@ -8,6 +8,10 @@ import (
 // maxError is how far the result of uptime.elapsed may trail CLOCK_BOOTTIME.
 const maxError = 100 * time.Microsecond
 
+// minSuspension is less than the monotonic clock advances during any suspension. That clock stops only after the kernel
+// has frozen all processes and suspended the devices, and restarts before it resumes them.
+const minSuspension = 20 * time.Microsecond
+
 // uptime tracks CLOCK_BOOTTIME, which includes time spent suspended, while rarely reading it. Each reading
 // is a system call, and a single write to the cache would make 13 of them.
 //
@@ -21,11 +25,21 @@ type uptime struct {
 
 	bootOffset atomic.Int64 // boot minus monotonic; never decreases
 	wallOffset atomic.Int64 // wall clock minus monotonic, when bootOffset was measured
+	checkedAt  atomic.Int64 // a monotonic time up to which bootOffset includes all suspensions, or 0
+}
+
+// sinceRecentCheck is like elapsed, but needs only the monotonic clock, which halves the time of a busy reader. It
+// reports false unless the last check is too recent for a suspension to have passed.
+func (u *uptime) sinceRecentCheck(mono time.Duration) (_ time.Duration, ok bool) {
+	checkedAt := time.Duration(u.checkedAt.Load())
+	isRecent := 0 < checkedAt && checkedAt <= mono && mono < checkedAt+minSuspension
+	return mono + time.Duration(u.bootOffset.Load()), isRecent
 }
 
 // elapsed returns the value of CLOCK_BOOTTIME, given simultaneous readings of the wall and monotonic
 // clocks.
 func (u *uptime) elapsed(wall int64, mono time.Duration) time.Duration {
+	defer u.checkedAt.Store(int64(mono)) // last, so that a reader that sees it also sees the offset
 	wallOffset := wall - int64(mono)
 	if time.Duration(wallOffset-u.wallOffset.Load()).Abs() <= maxError {
 		return mono + time.Duration(u.bootOffset.Load())

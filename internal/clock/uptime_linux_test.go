@@ -58,6 +58,24 @@ func TestUptimeQueriesKernelOnlyAfterJump(t *testing.T) {
 	}
 }
 
+func TestMonotonicClockSufficesOnlyJustAfterACheck(t *testing.T) {
+	c := newFakeMachine()
+	c.run(time.Microsecond)
+	if _, ok := c.sinceRecentCheck(c.running); ok {
+		t.Error("it suffices before the first check")
+	}
+	c.read()
+	c.run(time.Microsecond)
+	if got, ok := c.sinceRecentCheck(c.running); !ok || got != c.running+c.suspended {
+		t.Errorf("a microsecond later: %v, %v, want %v, true", got, ok, c.running+c.suspended)
+	}
+	c.run(time.Millisecond) // freezing the processes
+	c.suspend(time.Minute)
+	if _, ok := c.sinceRecentCheck(c.running); ok {
+		t.Error("it suffices after a suspension")
+	}
+}
+
 func TestPreemptionIsNotMistakenForSuspension(t *testing.T) {
 	for _, waits := range [][2]time.Duration{{time.Second, 0}, {0, time.Second}} {
 		c := newFakeMachine()
