@@ -199,6 +199,25 @@ func TestIsolatedInstanceServesWhatItHas(t *testing.T) {
 	})
 }
 
+func TestReadThatWaitsForTheClusterHasATimeLimit(t *testing.T) {
+	for _, opt := range []imdgo.MapOption{imdgo.Linearizable, imdgo.MaxStaleness(time.Second), imdgo.Authoritative()} {
+		t.Run(fmt.Sprintf("%T", opt), func(t *testing.T) {
+			runCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
+				follower := c.Followers()[0]
+				isolated := open(t, follower, opt)
+				fill(t, isolated)
+				c.Isolate(follower.Name)
+				time.Sleep(time.Second + time.Millisecond)
+				start := time.Now()
+				_, err := isolated.Get(t.Context(), "0")
+				if took := time.Since(start); err == nil || took > timeout {
+					t.Errorf("Get returned %v after %v, want an error within %v", err, took, timeout)
+				}
+			})
+		})
+	}
+}
+
 func TestIsolatedInstanceStopsReadingAfterItsMaxStaleness(t *testing.T) {
 	for bound, opt := range map[time.Duration]imdgo.MapOption{
 		time.Second:     imdgo.MaxStaleness(time.Second),

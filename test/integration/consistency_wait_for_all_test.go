@@ -177,6 +177,27 @@ func TestUnresponsiveMemberDelaysCallsOnce(t *testing.T) {
 	})
 }
 
+// A follower asks for confirmations before its write is committed. That time must not count against the second.
+func TestSlowCommitDoesNotShortenTheWaitForAMember(t *testing.T) {
+	t.Parallel()
+	const delay = 100 * time.Millisecond
+	runFar(t, "from a follower", 5, func(t *testing.T, c *farCluster) {
+		m := c.on(c.writer, imdgo.WaitForAll())
+		ok(t, m.Set(ctx, "k", 1))
+		for _, n := range c.Followers() {
+			if n.Name != c.writer {
+				c.Delay(c.leader, n.Name, delay)
+			}
+		}
+		c.Isolate(c.reader)
+		start := time.Now()
+		ok(t, m.Set(ctx, "k", 2))
+		if took, want := time.Since(start), 2*delay+time.Second; took < want {
+			t.Errorf("Set took %v, want %v", took, want)
+		}
+	})
+}
+
 func TestHealthyMemberIsNeverSkipped(t *testing.T) {
 	t.Parallel()
 	restart := func(t *testing.T, c *farCluster) {

@@ -11,6 +11,23 @@ import (
 	"time"
 )
 
+func TestIntegersAreEncodedAsByTheLibrary(t *testing.T) {
+	for shift := range 64 {
+		for _, n := range []uint64{1<<shift - 1, 1 << shift, 1<<shift + 1} {
+			wantLibraryEncoding(t, n, appendInteger(nil, n, false))
+			wantLibraryEncoding(t, -int64(n), appendInteger(nil, -n, -int64(n) < 0))
+		}
+	}
+}
+
+func wantLibraryEncoding(t *testing.T, n any, got []byte) {
+	t.Helper()
+	want, err := Marshal(n)
+	if err != nil || !bytes.Equal(got, want) {
+		t.Errorf("%d is encoded as %x, want %x (%v)", n, got, want, err)
+	}
+}
+
 // FuzzAdd compares Add with the sum of two big integers, and its bytes with those of Encode.
 func FuzzAdd(f *testing.F) {
 	for shift := range 64 {
