@@ -70,6 +70,8 @@ var problemPattern = regexp.MustCompile(`(?:catalog\.New|\badd|warnf|newConflict
 // same problems.
 func TestEveryProblemIsExplained(t *testing.T) {
 	code := readSource(t, filepath.Join(root, "internal/status/problems.go")) +
+		readSource(t, filepath.Join(root, "internal/status/clusterproblems.go")) +
+		readSource(t, filepath.Join(root, "internal/status/partitionproblems.go")) +
 		readSource(t, filepath.Join(root, "internal/status/options.go")) +
 		readSource(t, filepath.Join(root, "internal/membership")) +
 		readSource(t, filepath.Join(root, "internal/membership/lifecycle"))
