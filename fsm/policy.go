@@ -93,11 +93,19 @@ func (s *mapState) moveToPolicy(e *store.Entry) {
 	}
 }
 
-// migrateForVictims lets each migrating map offer victims of the given cost. Otherwise other maps would supply them,
-// even those that are evicted last.
-func (w *worklist) migrateForVictims(cost int64) {
+// migrateForVictims lets each migrating map offer victims of the cost that the group needs, or that a write of the
+// given growth needs under the map's own limits. Otherwise other maps would supply them, even those that are evicted
+// last.
+func (w *worklist) migrateForVictims(need, growth int64) {
 	for _, s := range w.busy {
-		if s.migration.isRunning() && s.policy != nil && !s.cleared {
+		if !s.migration.isRunning() || s.policy == nil || s.cleared {
+			continue
+		}
+		cost := need
+		if s.nearLimits() {
+			cost = max(need, growth)
+		}
+		if cost > 0 {
 			s.migrate(cost)
 			w.evictable.Update(s)
 		}

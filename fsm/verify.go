@@ -42,7 +42,7 @@ func (m *Machine) startChecksum() {
 	m.checksums.tasks = append(m.checksums.tasks, func(pace func() error) {
 		defer view.Close()
 		sum, err := hashView(h, view, pace)
-		if err == nil { // otherwise the state was replaced or the replica has stopped, and Verify starts over
+		if err == nil { // otherwise it was canceled or the state was replaced, and Verify starts over
 			m.finishChecksum(number, Checksum{index, sum})
 		}
 	})
