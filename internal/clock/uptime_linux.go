@@ -8,8 +8,8 @@ import (
 // maxError is how far the result of uptime.elapsed may trail CLOCK_BOOTTIME.
 const maxError = 100 * time.Microsecond
 
-// minSuspension is less than the monotonic clock advances during any suspension. That clock stops only after the kernel
-// has frozen all processes and suspended the devices, and restarts before it resumes them.
+// minSuspension is less than the monotonic clock advances while the kernel suspends the machine. That clock stops only
+// after all processes are frozen and the devices suspended, and restarts before they resume.
 const minSuspension = 20 * time.Microsecond
 
 // uptime tracks CLOCK_BOOTTIME, which includes time spent suspended, while rarely reading it. Each reading

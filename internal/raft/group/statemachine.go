@@ -28,10 +28,9 @@ type stateMachine struct {
 	group       *Group
 	applyFailed bool // an entry could not be applied; used only by Raft's FSM goroutine
 
-	mu   sync.Mutex // guards the fields below; held during Apply, so that no view sees a partly applied entry
-	meta stateMeta  // log position and configuration of the current state
-	// checksums has a channel for each recent checksum, oldest first, which is closed when it has ended.
-	checksums []chan struct{}
+	mu        sync.Mutex // guards the fields below; held during Apply, so that no view sees a partly applied entry
+	meta      stateMeta  // log position and configuration of the current state
+	checksums []checksum // oldest first
 	// outgoing is the snapshot being sent, or nil. It is written with mu held, but is atomic because the
 	// handler of incoming appends reads it. That handler must not wait for Apply, because heartbeats arrive
 	// on the same connection.

@@ -76,7 +76,7 @@ func (m *stateMachine) usage() Usage {
 	return m.usageLocked()
 }
 
-// keepWithinBudget frees overwritten values until the memory usage is within the budget. It first waits for
+// keepWithinBudget frees overwritten values until the memory usage is within the budget. It first ends
 // any checksum, then drops the change events queued for watchers, then aborts the point-in-time views that users have
 // open, and finally aborts the snapshot being written or sent. The caller must hold m.mu, so that no other goroutine
 // observes usage above the budget.
@@ -87,7 +87,7 @@ func (m *stateMachine) keepWithinBudget() {
 			return
 		}
 		if len(m.checksums) > 0 {
-			m.awaitChecksums(0)
+			m.endChecksums()
 			continue
 		}
 		dropped := m.group.State.ChangeLogs.Drop()
