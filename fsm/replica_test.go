@@ -265,6 +265,7 @@ func (st *state) invariants() error {
 
 func (s *mapState) invariants() error {
 	var entries, cost int64
+	var missesTag bool
 	held := map[eviction.Policy[*store.Entry]]int{s.policy: 0}
 	for _, former := range s.migration.spans {
 		held[former.policy] = 0
@@ -272,11 +273,17 @@ func (s *mapState) invariants() error {
 	s.entries.Each(func(e *store.Entry) {
 		entries++
 		held[s.policyOf(e)]++
+		for i, tags := 0, e.Value().Tags(); i < tags.Len(); i++ {
+			missesTag = missesTag || !s.entries.MayHaveTag(tags.Hash(i))
+		}
 		cost += store.TaggedCost([]byte(e.Key()), e.Value().Bytes(), e.Value().Tags()) + policyCost(s.limits.policy)
 	})
 	if s.entries.Len() != entries || s.cost != cost {
 		return fmt.Errorf("the counters say %d entries with cost %d, want %d entries with cost %d",
 			s.entries.Len(), s.cost, entries, cost)
+	}
+	if missesTag {
+		return errors.New("the filter of tags misses the tag of an entry")
 	}
 	for policy, want := range held {
 		if policy != nil && policy.Len() != want {
