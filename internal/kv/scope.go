@@ -141,6 +141,10 @@ func (m *Map) InvalidateAllAfterCommit(ctx context.Context) error {
 
 // InvalidateTagsAfterCommit is [Engine.InvalidateTags] at the end of the scope of ctx. It rejects invalid tags at once.
 func (s *Engine) InvalidateTagsAfterCommit(ctx context.Context, names []string) error {
+	if !InScope(ctx) {
+		_, err := s.InvalidateTags(guard.Context(ctx), names)
+		return err
+	}
 	if err := checkTagNames(names); err != nil {
 		return errs.Wrap("invalidating tags", "", err)
 	}
