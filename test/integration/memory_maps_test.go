@@ -151,7 +151,7 @@ func TestDroppedMapsNeitherCountNorStayInMemory(t *testing.T) {
 		ok(t, open[string, int](t, c, tenantMapName(i)).Set(ctx, "k", i))
 		ok(t, c.Cluster().Drop(ctx, tenantMapName(i)))
 	}
-	c.Stats() // as the sampler would within a second
+	c.Cluster().Metrics() // visits all maps, as the sampler would within a second
 	perMap := (footprint.Heap() - before) / jobs
 	t.Logf("a dropped map leaves %d bytes", perMap)
 	atMost(t, "bytes per dropped map", perMap, 3<<10)
