@@ -71,7 +71,8 @@ func (m *stateMachine) endChecksums() {
 	select {
 	case <-m.checksums[len(m.checksums)-1].done:
 	case <-timer.C:
-		m.group.cfg.Log.Warn("gave up hashing the entries for Verify, because writes need the memory")
+		m.group.cfg.Log.Warn("gave up hashing the entries for Verify, because writes need the memory",
+			"event", "checksum_aborted")
 	}
 }
 
