@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -52,7 +51,10 @@ func (m *Machine) startChecksum() {
 func hashView(h stateHash, view *View, pace func() error) (sum uint64, err error) {
 	unpaced := 0 // bytes
 	sum = h.finish(func(i int, visit func(*store.Entry, *store.Value)) {
-		mapErr := view.maps[i].each(func(e *store.Entry, v *store.Value) error {
+		if err != nil {
+			return
+		}
+		err = view.maps[i].each(func(e *store.Entry, v *store.Value) error {
 			visit(e, v)
 			unpaced += int(e.HeapBytes()) + v.StoredBytes()
 			if unpaced < maxReadBytes {
@@ -61,7 +63,6 @@ func hashView(h stateHash, view *View, pace func() error) (sum uint64, err error
 			unpaced = 0
 			return pace()
 		})
-		err = cmp.Or(err, mapErr)
 	})
 	return sum, err
 }

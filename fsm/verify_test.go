@@ -69,3 +69,20 @@ func TestInterruptedChecksumHasNoResult(t *testing.T) {
 		}
 	}
 }
+
+// Writes wait for a canceled checksum, so it must not go on with the other maps.
+func TestCanceledChecksumStopsAtOnce(t *testing.T) {
+	r := newReplica(t)
+	for _, name := range []string{"pages", "users", "prices"} {
+		r.do(0, put(mapNamed(name), "k", maxReadBytes))
+	}
+	task, _ := r.startChecksum(t)
+	batches := 0
+	task(func() error {
+		batches++
+		return context.Canceled
+	})
+	if batches != 1 {
+		t.Errorf("a canceled checksum has hashed %d batches, want 1", batches)
+	}
+}
