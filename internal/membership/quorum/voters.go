@@ -34,7 +34,7 @@ type VoterPolicy struct {
 	MinVoters int
 	// Seeds is the number of nodes that the seeds can resolve to. The bootstrap quorum is safe only if the
 	// cluster has that many voters, or [VoterPolicy.MaxVoters] if that is less, so demotions never go below
-	// that number. If MinVoters is set, it takes its place; see [VoterPolicy.demotableVoter].
+	// that number. If MinVoters is set, it takes its place; see [VoterPolicy.isDemotable].
 	Seeds int
 }
 
@@ -119,37 +119,42 @@ func (p VoterPolicy) replaceDeadVoter(members []Member) Change {
 	return Change{}
 }
 
-// demotableVoter returns a dead voter that can be demoted without a further promotion. That is the case if there are
-// more than MaxVoters voters. It is also the case if enough voters remain, and they then tolerate more failures. That
-// happens in a rolling update of three pods: with one or two dead voters, three live ones tolerate no failure.
+// demotableVoter returns a dead voter that can be demoted without a further promotion, preferably one that is not a
+// seed. A voter that must stay does not hold back the others.
 func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
-	voters := countVoters(members)
-	seeds := 0
 	for _, m := range members {
 		goesFirst := !ok || (dead.MayVote && !m.MayVote)
-		if m.isDeadVoter() && goesFirst {
+		if m.isDeadVoter() && goesFirst && p.isDemotable(members, m) {
 			dead = m
 			ok = true
 		}
-		if m.IsVoter && m.MayVote {
+	}
+	return dead, ok
+}
+
+// isDemotable reports whether a dead voter can be demoted without a further promotion. That is the case if there are
+// more than MaxVoters voters. It is also the case if enough voters remain, and they then tolerate more failures. That
+// happens in a rolling update of three pods: with one or two dead voters, three live ones tolerate no failure.
+func (p VoterPolicy) isDemotable(members []Member, dead Member) bool {
+	voters := countVoters(members)
+	seeds := 0
+	for _, m := range members {
+		if m.IsVoter && m.MayVote && m.ID != dead.ID {
 			seeds++
 		}
 	}
-	if dead.MayVote {
-		seeds--
-	}
 	isEven := voters%2 == 0
 	switch {
-	case !ok || voters > p.MaxVoters:
-		return dead, ok
+	case voters > p.MaxVoters:
+		return true
 	case p.MinVoters > 0: // new pods count, although they are not seeds yet
 		needsAllAlive := countLiveVoters(members) <= Majority(voters)
 		isSurplus := voters > p.MinVoters && (isEven || (needsAllAlive && dead.Exited))
 		// Otherwise the next crash in a pair would be that of a majority.
 		wasThirdOfPair := voters == MinFaultTolerant && dead.Exited
-		return dead, isSurplus || wasThirdOfPair
+		return isSurplus || wasThirdOfPair
 	}
-	return dead, isEven && seeds >= max(p.Seeds, MinFaultTolerant)
+	return isEven && seeds >= max(p.Seeds, MinFaultTolerant)
 }
 
 // Replaces reports whether the member id is involved in an unfinished replacement of a dead voter. A

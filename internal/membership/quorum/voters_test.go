@@ -116,6 +116,8 @@ func TestUnlistedMembersKeepThreeVotersAlive(t *testing.T) {
 		"aVD xVU yVU zU":      "+z -a",
 		"aVD bVD cV dV eV xU": "",
 		"aVE bVE cV dV eV":    "-a -b",
+		"aVD bVE cV dV eV":    "-b -a",
+		"xVDU bVE cV dV eV":   "-b -x",
 		"aV bV xVEU":          "-x",
 		"aV bV xVDU":          "",
 		"aV bV cVE":           "-c",
