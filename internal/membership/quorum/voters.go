@@ -120,7 +120,7 @@ func (p VoterPolicy) replaceDeadVoter(members []Member) Change {
 }
 
 // demotableVoter returns a dead voter that can be demoted without a further promotion, preferably one that is not a
-// seed. A voter that must stay does not hold back the others.
+// seed. A voter that cannot be demoted yet does not hold back the others.
 func (p VoterPolicy) demotableVoter(members []Member) (dead Member, ok bool) {
 	for _, m := range members {
 		goesFirst := !ok || (dead.MayVote && !m.MayVote)
