@@ -40,7 +40,7 @@ jobs:
       - run: .ci/baseline # fails where they would skip
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - name: install PostgreSQL # the tests start their own server
@@ -65,7 +65,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
       - run: go run ./cmd/imdgo demo
       - run: go test ./...

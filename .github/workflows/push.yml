@@ -35,7 +35,7 @@ jobs:
       - run: .ci/baseline # fails where apidiff would skip
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - name: install PostgreSQL # the tests start their own server
@@ -54,7 +54,7 @@ jobs:
           fetch-depth: 0 # the tests build earlier releases
       - uses: actions/setup-go@v7
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           check-latest: true
           cache-dependency-path: "**/go.sum"
       - run: sudo .ci/baseline # fails where the tests would skip

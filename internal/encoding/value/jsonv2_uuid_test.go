@@ -1,5 +1,3 @@
-//go:build go1.27
-
 package value_test
 
 import (
@@ -13,14 +11,14 @@ type status int
 
 func (status) MarshalJSONTo(e *jsontext.Encoder) error { return e.WriteToken(jsontext.String("paid")) }
 
-func TestEncodeRejectsTypesOfGo127InAnAny(t *testing.T) {
+func TestEncodeRejectsJSONv2AndUUIDInAnAny(t *testing.T) {
 	const reason = ": the value would return without its marshaling methods"
 	rejectInAnyField[status](t, reason)
 	rejectInAnyField[jsontext.Value](t, reason)
 	rejectInAnyField[stduuid.UUID](t, reason)
 }
 
-func TestTypesOfGo127RoundTrip(t *testing.T) {
+func TestJSONv2AndUUIDRoundTrip(t *testing.T) {
 	type order struct {
 		ID     stduuid.UUID
 		Payer  *stduuid.UUID
