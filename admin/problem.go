@@ -73,8 +73,7 @@ var errorStatuses = []struct {
 // toProblem converts the error of a request to a problem.
 func toProblem(err error, isWrite bool) problem {
 	p := problem{Status: http.StatusInternalServerError, Type: "about:blank", Detail: err.Error()}
-	var tooLarge *http.MaxBytesError
-	if errors.As(err, &tooLarge) {
+	if tooLarge, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		p.Status = http.StatusRequestEntityTooLarge
 		p.Type = "imdgo:too-large"
 		p.Detail = fmt.Sprintf("request body exceeds %d bytes", tooLarge.Limit)

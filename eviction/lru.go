@@ -23,7 +23,7 @@ func NewLRU[E Item[E]](c Config) *LRU[E] {
 	if err != nil {
 		panic(err) // NewLRU fails only if the size is not positive
 	}
-	return &LRU[E]{base: base[E]{Config: c}, queue: queue}
+	return &LRU[E]{Config: c, queue: queue}
 }
 
 // Add implements [Policy].

@@ -32,7 +32,7 @@ const (
 
 // NewS3FIFO returns an empty S3FIFO policy.
 func NewS3FIFO[E Item[E]](c Config) *S3FIFO[E] {
-	return &S3FIFO[E]{base: base[E]{Config: c}, smallShare: initialShare}
+	return &S3FIFO[E]{Config: c, smallShare: initialShare}
 }
 
 // Add implements [Policy].

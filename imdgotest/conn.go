@@ -116,8 +116,7 @@ func (c *conn) closeReason() error {
 
 // wrap returns a net.OpError with the simulated addresses instead of the stream's.
 func (c *conn) wrap(op string, err error) error {
-	var inner *net.OpError
-	if errors.As(err, &inner) {
+	if inner, ok := errors.AsType[*net.OpError](err); ok {
 		err = inner.Err
 	}
 	return &net.OpError{Op: op, Net: "tcp", Source: c.local, Addr: c.remote, Err: err}

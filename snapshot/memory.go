@@ -46,7 +46,7 @@ type MemoryStore struct {
 // to a follower is aborted if it stalls for the given timeout. fail is called to stop the node after a panic.
 func NewMemoryStore(openView func() (View, error), build func(*raft.SnapshotMeta) Builder,
 	timeout time.Duration, fail func(error)) *MemoryStore {
-	return &MemoryStore{receiver: receiver{build: build, fail: fail}, openView: openView, timeout: timeout}
+	return &MemoryStore{build: build, fail: fail, openView: openView, timeout: timeout}
 }
 
 // Create implements [raft.SnapshotStore].

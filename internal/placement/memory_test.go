@@ -127,7 +127,7 @@ func TestPartitionHasRoomBeyondItsPinnedEntries(t *testing.T) {
 	const rest = (share - pinned) / 3
 	usage := []Usage{{Used: pinned, Pinned: pinned, Limit: pinned},
 		{Used: rest, Limit: rest}, {Used: rest, Limit: rest}, {Used: rest, Limit: rest}}
-	replicated := Replicated{Usage: Usage{Used: share, Limit: share}, Share: share, Max: nodeBytes, Nodes: node}
+	replicated := Replicated{Used: share, Limit: share, Share: share, Max: nodeBytes, Nodes: node}
 	pinnedOnly := NewMemory(map[ProcessID]int64{"n0": share}, []Usage{usage[0], {}, {}, {}})
 	m := pinnedOnly.With(replicated, map[ProcessID]int64{"n0": nodeBytes}, usage)
 	for range 2 { // the first call takes the memory from the others

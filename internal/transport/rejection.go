@@ -60,8 +60,7 @@ func (e *RejectedError) Error() string {
 // IsMismatch reports whether a dial has failed because of the two nodes' secrets, certificates, cluster names or
 // protocol versions.
 func IsMismatch(err error) bool {
-	var rejected *RejectedError
-	if errors.As(err, &rejected) {
+	if rejected, ok := errors.AsType[*RejectedError](err); ok {
 		return rejected.Reason == WrongVersion || rejected.Reason == WrongClusterName
 	}
 	return isTLSRejection(err)

@@ -14,7 +14,7 @@ import (
 )
 
 func newLabeled(context.Context, string) (*model, error) {
-	return &model{baseModel: baseModel{Labels: map[string]string{"team": "a"}}}, nil
+	return &model{Labels: map[string]string{"team": "a"}}, nil
 }
 
 // takeOwnership modifies v, and fails the test if an earlier caller has.

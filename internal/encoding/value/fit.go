@@ -45,7 +45,7 @@ type typedWalk struct {
 }
 
 func newTypedWalk(b []byte, slack int) typedWalk {
-	return typedWalk{byteWalk: byteWalk{b: b}, remaining: uint64(slack) + maxGrowth*uint64(len(b))}
+	return typedWalk{b: b, remaining: uint64(slack) + maxGrowth*uint64(len(b))}
 }
 
 // charge subtracts n elements of size bytes each from the remaining memory.

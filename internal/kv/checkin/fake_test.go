@@ -83,7 +83,7 @@ func (n *fakeNode) Do(ctx context.Context, _ int, encode forward.Encode) (forwar
 	if err := n.state.Apply(n.index, entry); err != nil {
 		n.t.Error(err)
 	}
-	return forward.Outcome{Result: command.Result{Code: command.Applied}}, nil
+	return forward.Outcome{Code: command.Applied}, nil
 }
 
 func (n *fakeNode) Coverage() *fsm.Coverage  { return n.state.Coverage() }

@@ -62,7 +62,7 @@ func TestQueueAgainstModel(t *testing.T) {
 func newModel(n *node, seed uint64) *model {
 	m := &model{node: n, random: rand.New(rand.NewPCG(seed, 0)), groups: []*groupModel{{}}}
 	for i := range modelPartitions {
-		m.groups = append(m.groups, &groupModel{Group: invalidation.Group{Index: i, Total: modelPartitions}})
+		m.groups = append(m.groups, &groupModel{Index: i, Total: modelPartitions})
 	}
 	n.maxOperation.Store(40 << m.random.IntN(5))
 	n.partitions.Store(modelPartitions * m.random.Int64N(2)) // the node may learn of them later

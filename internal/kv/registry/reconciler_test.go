@@ -97,7 +97,7 @@ func TestLeaderRetiresADepartedProcessThatHasOnlyCheckedIn(t *testing.T) {
 	run(t, func(t *testing.T, c *cluster) {
 		c.start("a")
 		c.setUp(func(dst []byte, timeout uint64) []byte {
-			return command.AppendCheckIn(dst, timeout, command.Claim{Process: command.Process{Member: "b", Origin: 9}})
+			return command.AppendCheckIn(dst, timeout, command.Claim{Member: "b", Origin: 9})
 		})
 		advance(time.Minute)
 		c.wantApplied(command.Retire)

@@ -22,7 +22,7 @@ func hostileReports() []Report {
 	extreme := Rates{math.Inf(1), math.Inf(-1), math.NaN(), math.MaxFloat64, -math.MaxFloat64, math.NaN(),
 		math.Inf(1)}
 	return []Report{
-		{MemberInfo: MemberInfo{Zone: "\xff"}, Stats: &Stats{Rates: extreme, Latency: []uint64{math.MaxUint64},
+		{Zone: "\xff", Stats: &Stats{Rates: extreme, Latency: []uint64{math.MaxUint64},
 			LoadLatency: []uint64{math.MaxUint64}, Maps: map[string]Map{"\xff": {Rates: extreme}}}},
 		{Events: []eventlog.Event{{At: time.Unix(math.MinInt64, 0)},
 			{At: time.Date(10_000, 1, 1, 0, 0, 0, 0, time.UTC), Text: "\xff"}}},
@@ -100,7 +100,7 @@ func FuzzReport(f *testing.F) {
 }
 
 func TestReplicaStatsAreBounded(t *testing.T) {
-	b, _ := msgpack.Marshal(&Report{MemberInfo: MemberInfo{Zone: "a\nb"},
+	b, _ := msgpack.Marshal(&Report{Zone: "a\nb",
 		Partitions: ReplicaStats{Budget: -1, Replicas: slices.Repeat([]Replica{{Used: -1, Entries: -1}}, 100)}})
 	var r Report
 	if err := decode(b, &r); err != nil || r.Zone != "a.b" || r.Partitions.Budget != 0 ||
@@ -113,7 +113,7 @@ func TestStatesAreSanitized(t *testing.T) {
 	state := "\x1b[2J" + strings.Repeat("x", 1<<16)
 	var r Report
 	var q reportRequest
-	report, _ := msgpack.Marshal(&Report{MemberInfo: MemberInfo{State: state}})
+	report, _ := msgpack.Marshal(&Report{State: state})
 	request, _ := msgpack.Marshal(&reportRequest{Table: &tableRecord{Members: []memberRecord{{State: state}}}})
 	if err := errors.Join(decode(report, &r), decode(request, &q)); err != nil {
 		t.Fatal(err)

@@ -28,7 +28,7 @@ func TestLostVoter(t *testing.T) {
 		"another node, durable":       {r(d1, Peer{Durable: true}), true, false},
 		"foreign":                     {Response{Outcome: Foreign}, false, true},
 		"foreign, durable":            {Response{Outcome: Foreign}, true, false},
-		"foreign, same incarnation":   {Response{Outcome: Foreign, Peer: Peer{ID: a1}}, false, false},
+		"foreign, same incarnation":   {Response{Outcome: Foreign, ID: a1}, false, false},
 	} {
 		s := newSubject("abc", a1, b1, c1)
 		s.cfg.Durable, tt.Addr = tt.durable, "a"

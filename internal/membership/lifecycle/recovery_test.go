@@ -126,7 +126,7 @@ func TestConsentBindsNextIncarnation(t *testing.T) {
 func TestAbortedRecoveryReleasesConsent(t *testing.T) {
 	s := newSubject("abc", a1, b1, c1)
 	consents := func(id transport.NodeID, next transport.Incarnation) bool {
-		from := Peer{ID: id, Cluster: 7, LastLog: s.LastLog, Status: Status{NextIncarnation: next}}
+		from := Peer{ID: id, Cluster: 7, LastLog: s.LastLog, NextIncarnation: next}
 		return first[Reply](s.send(ConsentRequest{From: from, Mode: RecoverClean})).Err == nil
 	}
 	expect(t, "consent to a", consents(a1, 12), true)

@@ -360,7 +360,7 @@ func (m *model) startCluster(s *state, bootstrapper int, voters, all nodes, afte
 			voters &^= singleton(n)
 		}
 	}
-	s.clusters[k] = cluster{config: config{voters: voters}}
+	s.clusters[k] = cluster{voters: voters}
 	// Mark the other seeds as absent only if the cluster started with a correct quorum. checkSplitBrain
 	// tolerates a split brain while seeds are absent, which would otherwise hide a quorum that is too
 	// small.

@@ -47,7 +47,7 @@ func newInstallFixture(t *testing.T, budget int64) *installFixture {
 // newIdleReplica returns an in-memory replica of a metadata group. It runs no Raft, and never compacts its log.
 func newIdleReplica(t *testing.T, budget memory.Budget, source clock.Source) *Replica {
 	g := NewMetadata(MetadataConfig{
-		Config: Config{Budget: budget, Fail: func(err error) { t.Error(err) }, Log: hclog.NewNullLogger()},
+		Budget: budget, Fail: func(err error) { t.Error(err) }, Log: hclog.NewNullLogger(),
 		Source: source,
 	})
 	r := newReplica(g, new(Identity))

@@ -33,7 +33,7 @@ func (s *hookSource) Elapsed() time.Duration {
 func TestReadFindsAnEntryThatIsRenewedDuringTheRead(t *testing.T) {
 	source := new(hookSource)
 	g := NewMetadata(MetadataConfig{
-		Config: Config{Budget: memory.NewBudget(1<<30, false), Log: hclog.NewNullLogger()},
+		Budget: memory.NewBudget(1<<30, false), Log: hclog.NewNullLogger(),
 		Source: source,
 	})
 	renew := func(index uint64, timestamp time.Duration) {

@@ -135,7 +135,7 @@ func TestEvictionsResumeIfTheLimitDoesNotRise(t *testing.T) {
 		b, requests := memory.NewBudget(1<<20, false), 0
 		b.Entries, b.PinnedLimit, b.CanGrow = 1000, 1000, true
 		g := NewMetadata(MetadataConfig{
-			Config: Config{Budget: b, RequestMemory: func() { requests++ }, Log: hclog.NewNullLogger()},
+			Budget: b, RequestMemory: func() { requests++ }, Log: hclog.NewNullLogger(),
 			Source: clock.Default(),
 		})
 		g.Clock.Start(int64(time.Hour))

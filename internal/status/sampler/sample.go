@@ -19,7 +19,7 @@ const maxSampledMaps = 20
 func (s *Sampler) sample(table *health.Table) []history.Value {
 	var values []history.Value
 	add := func(name, scope string, value float64) {
-		values = append(values, history.Value{Name: history.Name{Stat: name, Scope: scope}, Number: value})
+		values = append(values, history.Value{Stat: name, Scope: scope, Number: value})
 	}
 	addQuantiles := func(operation string, latency metrics.Distribution) {
 		if latency.Count() > 0 {
