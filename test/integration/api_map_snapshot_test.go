@@ -151,7 +151,8 @@ func TestSnapshotYieldsErrors(t *testing.T) {
 				t.Errorf("%s: the loop had %d of 200 entries before the error", name, items)
 			}
 		}
-		for range m.Snapshot(ctx) {
+		for _, err := range m.Snapshot(ctx) {
+			ok(t, err)
 			break
 		}
 		if s := c.Stats(); s.UsedBytes > s.BudgetBytes {

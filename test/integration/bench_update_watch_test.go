@@ -155,7 +155,10 @@ func BenchmarkWatchedWrites(b *testing.B) {
 			started.Add(1)
 			markStarted := sync.OnceFunc(started.Done)
 			loops.Go(func() {
-				for range m.Watch(running, keys[i:i+keysEach]...) {
+				for _, err := range m.Watch(running, keys[i:i+keysEach]...) {
+					if err != nil && running.Err() == nil {
+						b.Error(err)
+					}
 					markStarted()
 				}
 			})
@@ -181,7 +184,10 @@ func BenchmarkWatchDelay(b *testing.B) {
 	running, stop := context.WithCancel(ctx)
 	defer stop()
 	go func() {
-		for range maps[2].Watch(running) {
+		for _, err := range maps[2].Watch(running) {
+			if err != nil && running.Err() == nil {
+				b.Error(err)
+			}
 			arrived <- struct{}{}
 		}
 	}()

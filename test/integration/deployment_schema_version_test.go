@@ -269,7 +269,10 @@ func TestWatchSeesOnlyItsSchemaVersion(t *testing.T) {
 			ok(t, next.Delete(ctx, "k", "foreign"))
 		})
 		var got []string
-		for batch := range old.Watch(ctxWithin(2 * time.Second)) {
+		for batch, err := range old.Watch(ctxWithin(2 * time.Second)) {
+			if err != nil {
+				wantErr(t, err, context.DeadlineExceeded)
+			}
 			for _, change := range batch {
 				got = append(got, fmt.Sprintf("%v %s %v", change.Kind, change.Key, change.Value))
 			}

@@ -1,6 +1,7 @@
 package integration
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -208,7 +209,10 @@ func TestWatchWithTagsFuncSeesOnlyMarkedEntries(t *testing.T) {
 			ok(t, plain.Delete(ctx, "k"))
 		})
 		var got []string
-		for batch := range tagged.Watch(ctxWithin(2 * time.Second)) {
+		for batch, err := range tagged.Watch(ctxWithin(2 * time.Second)) {
+			if err != nil {
+				wantErr(t, err, context.DeadlineExceeded)
+			}
 			for _, change := range batch {
 				got = append(got, fmt.Sprint(change.Kind, " ", change.Value))
 			}

@@ -48,7 +48,10 @@ func TestInvalidateTagsRemovesFromAllMaps(t *testing.T) {
 		deleted := 0
 		var watcher sync.WaitGroup
 		watcher.Go(func() {
-			for changes := range a.Watch(ctxWithin(time.Second)) {
+			for changes, err := range a.Watch(ctxWithin(time.Second)) {
+				if err != nil {
+					wantErr(t, err, context.DeadlineExceeded)
+				}
 				for _, change := range changes {
 					if change.Kind == imdgo.EntryDeleted {
 						deleted++

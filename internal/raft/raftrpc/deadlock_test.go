@@ -76,7 +76,7 @@ func TestRejectedPipelineDoesNotHang(t *testing.T) {
 		case <-time.After(time.Minute):
 			t.Error("Raft does not shut down within a minute")
 			_ = a.Transport.Close()
-			<-down
+			t.Log("after closing the transport:", <-down)
 		}
 	})
 }
