@@ -99,8 +99,8 @@ func readJSON(r *request, v any) error {
 	d := json.NewDecoder(transform.NewReader(textfile.NewReader(r.Body), encoding.UTF8Validator))
 	d.DisallowUnknownFields()
 	err := d.Decode(v)
-	if err == nil && d.More() {
-		err = errors.New("it contains more than one JSON value")
+	if err == nil {
+		err = expectEnd(d)
 	}
 	var tooLarge *http.MaxBytesError
 	switch {
@@ -112,4 +112,16 @@ func readJSON(r *request, v any) error {
 		return invalid("request body is not valid: %.120v", err)
 	}
 	return nil
+}
+
+// expectEnd reads the rest of d's input, which must be white space.
+func expectEnd(d *json.Decoder) error {
+	_, err := d.Token()
+	switch {
+	case err == nil:
+		return errors.New("it contains more than one JSON value")
+	case errors.Is(err, io.EOF):
+		return nil
+	}
+	return err
 }
