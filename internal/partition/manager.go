@@ -63,6 +63,7 @@ type Partitions struct {
 	storage         storage
 	table           *tableStore
 	departures      departures
+	contact         contact
 	memory          guardedMemory
 	previousProcess atomic.Pointer[processRef] // this process's identity before the last recovery, or nil
 	tableCluster    transport.ClusterID        // cluster of the last applied table; only watchTable uses it
@@ -106,6 +107,7 @@ func (p *Partitions) Run(ctx context.Context, member *membership.Member) {
 	wg := panics.Group{Fail: p.cfg.Fail}
 	wg.Go(func() { p.coordinate(ctx, member) })
 	wg.Go(func() { p.sendMemoryRequests(ctx) })
+	wg.Go(func() { p.watchContact(ctx, member) })
 	p.watchTable(ctx, member)
 	wg.Wait()
 	p.member.Store(nil)
@@ -240,13 +242,6 @@ func (p *Partitions) Close(err, unknownErr error) {
 
 // Wait waits for all background goroutines to exit.
 func (p *Partitions) Wait() { p.tasks.Wait() }
-
-// InContact reports whether this node recently heard from the metadata leader. If not, it must not
-// serve its partitions; see health.MaxContact.
-func (p *Partitions) InContact() bool {
-	m := p.member.Load()
-	return m != nil && (m.Metadata().IsLeader() || m.Metadata().SinceContact() < health.MaxContact)
-}
 
 // self returns this process's ID in the placement table.
 func (p *Partitions) self(m *membership.Member) processID {

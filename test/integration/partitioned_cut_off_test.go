@@ -5,6 +5,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -98,5 +99,47 @@ func TestPartitionDoesNotAwaitCrashedReplicas(t *testing.T) {
 		}
 		time.Sleep(2 * time.Second)
 		ok(t, c.writeAll(t))
+	})
+}
+
+// The leader's heartbeats reach a returning replica before the log entry that has reset its partition.
+func TestReturningReplicaDoesNotServeAResetPartition(t *testing.T) {
+	testtier.Long(t)
+	runCutOff(t, imdgo.S3FIFO, func(t *testing.T, c cutOffCluster) {
+		var returning []*imdgo.PartitionedMap[string, int]
+		for _, name := range c.holders {
+			returning = append(returning, openPartitioned[int](t, c.Node(name).Cache, "m", imdgo.S3FIFO))
+		}
+		c.Partition(c.holders)
+		others := slices.DeleteFunc(slices.Clone(c.Nodes()), c.isHolder)
+		for i := range 300 { // several round trips of log precede the reset
+			ok(t, others[0].Cache.Set("k", i))
+		}
+		time.Sleep(5 * time.Second)
+		keys := manyKeys("k", 40)
+		ok(t, c.m.SetMany(ctx, valuesFor(keys, 2)))
+		for _, name := range c.holders {
+			for _, other := range others {
+				c.Delay(name, other.Name, 50*time.Millisecond)
+			}
+		}
+		c.Heal()
+		var readers sync.WaitGroup
+		defer readers.Wait()
+		for _, key := range keys {
+			for _, m := range returning {
+				readers.Go(func() {
+					ctx := within(t, 10*time.Second)
+					e, err := m.GetEntry(ctx, key, imdgo.Linearizable)
+					for err != nil && ctx.Err() == nil { // calls fail fast until the node has a leader
+						time.Sleep(20 * time.Millisecond)
+						e, err = m.GetEntry(ctx, key, imdgo.Linearizable)
+					}
+					if err != nil || e.Value != 2 {
+						t.Errorf("GetEntry(%s) = %d, %v, want 2", key, e.Value, err)
+					}
+				})
+			}
+		}
 	})
 }

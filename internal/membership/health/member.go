@@ -38,6 +38,9 @@ const (
 	// alive. They must have stopped serving the partition by then. This holds even if they still follow an
 	// old metadata leader, because a leader without a majority steps down within a second.
 	MaxContact = time.Second
+	// MaxGap is the shortest gap in a node's contact with the leader after which it must assume such a reset. It is
+	// below deadTimeout, because the leader may have last heard from the node before that gap.
+	MaxGap = deadTimeout - time.Second
 	// deadTimeout is how long a member may be silent before it is dead.
 	deadTimeout = 3 * time.Second
 	// slowFactor is the multiple of the median latency above which a member is slow.
