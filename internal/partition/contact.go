@@ -11,8 +11,12 @@ import (
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// contactInterval is how often a node with partitions samples its contact with the metadata leader.
-const contactInterval = 250 * time.Millisecond
+const (
+	// contactInterval is how often a node with partitions samples its contact with the metadata leader.
+	contactInterval = 250 * time.Millisecond
+	// resetsTimeout bounds the wait for the resets of a gap. The timeout of calls may be shorter than a commit.
+	resetsTimeout = time.Minute
+)
 
 // contact tracks the gaps in this node's contact with the metadata leader. During a gap, the leader may have reset
 // a partition that this node holds. Its heartbeats then arrive before the log entry that says so.
@@ -22,15 +26,15 @@ type contact struct {
 	checked atomic.Uint64             // the number of those whose resets this node has applied
 }
 
-// isUnbroken reports whether no reset can be unknown to this node. A gap counts before it has ended, because a leader
-// whose disk hangs does not step down.
+// isUnbroken reports whether all gaps have been checked. A gap counts before it has ended, because a leader whose disk
+// hangs does not step down.
 func (c *contact) isUnbroken() bool {
 	last := c.last.Load()
 	return last == nil || (time.Since(*last) < health.MaxGap && c.checked.Load() == c.gaps.Load())
 }
 
-// InContact reports whether this node recently heard from the metadata leader, and has applied all resets of
-// partitions. If not, it must not serve its partitions; see [health.MaxContact].
+// InContact reports whether this node recently heard from the metadata leader, and has caught up after any gap
+// in that contact. If not, it must not serve its partitions; see [health.MaxContact].
 func (p *Partitions) InContact() bool {
 	m := p.member.Load()
 	if m == nil || !p.contact.isUnbroken() {
@@ -53,8 +57,8 @@ func (p *Partitions) watchContact(ctx context.Context, m *membership.Member) {
 	wg.Go(func() { p.checkGaps(ctx, m, gapEnded) })
 	p.contact.last.Store(new(time.Now()))
 	defer p.contact.last.Store(nil) // the next incarnation starts without replicas
-	wait.Every(ctx, contactInterval, func(context.Context) {
-		next := p.cfg.Metadata.UpdateContact()
+	wait.Every(ctx, contactInterval, func(ctx context.Context) {
+		next := p.sampleContact(ctx, m)
 		gap := next.Sub(*p.contact.last.Load())
 		if gap >= health.MaxGap {
 			p.contact.gaps.Add(1) // before the store, so that isUnbroken sees it
@@ -64,6 +68,21 @@ func (p *Partitions) watchContact(ctx context.Context, m *membership.Member) {
 			p.contact.last.Store(&next)
 		}
 	})
+}
+
+// sampleContact returns when this node last heard from the leader, or as the leader, from a quorum.
+func (p *Partitions) sampleContact(ctx context.Context, m *membership.Member) time.Time {
+	now := time.Now()
+	last := p.cfg.Metadata.UpdateContact()
+	if now.Sub(last) < health.MaxContact {
+		return last
+	}
+	ctx, cancel := context.WithTimeout(ctx, health.MaxContact)
+	defer cancel()
+	if m.Metadata().ConfirmLeadership(ctx) { // UpdateContact omits the voters that are installing a snapshot
+		return now
+	}
+	return last
 }
 
 // checkGaps applies the resets of each gap that ends, until ctx is done.
@@ -90,14 +109,14 @@ func (p *Partitions) checkGaps(ctx context.Context, m *membership.Member, gapEnd
 // awaitResets waits until this node has stopped serving each partition that the leader has reset so far. It uses a
 // barrier instead of a read index, which would miss a reset that is in the leader's log, but not yet committed.
 func (p *Partitions) awaitResets(ctx context.Context, m *membership.Member) error {
-	ctx, cancel := p.cfg.Metadata.Writes.WithTimeout(ctx)
+	ctx, cancel := context.WithTimeout(ctx, resetsTimeout)
 	defer cancel()
 	_, err := p.cfg.Metadata.Writes.Barrier(ctx)
 	if err != nil {
 		return err
 	}
 	t, _, err := p.table.load()
-	if t == nil {
+	if t == nil || err != nil {
 		return err
 	}
 	all := p.All()

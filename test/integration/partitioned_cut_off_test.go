@@ -30,7 +30,7 @@ func runCutOff(t *testing.T, option imdgo.MapOption, test func(*testing.T, cutOf
 	synctest.Test(t, func(t *testing.T) {
 		c := cutOffCluster{Cluster: imdgotest.NewCluster(t, 5, imdgotest.WithCacheOptions(opts...))}
 		c.values = valuesFor(manyKeys("k", 200), 1)
-		ok(t, openPartitioned[int](t, c.Leader().Cache, "m", option).SetMany(ctx, c.values))
+		ok(t, openPartitioned[int](t, c.Leader().Cache, "m", option).SetMany(within(t, time.Minute), c.values))
 		c.WaitReady()
 		for _, id := range c.Leader().Cache.Cluster().Partitions()[0].Replicas {
 			name, _, _ := strings.Cut(id, ":")
@@ -112,12 +112,13 @@ func TestReturningReplicaDoesNotServeAResetPartition(t *testing.T) {
 		}
 		c.Partition(c.holders)
 		others := slices.DeleteFunc(slices.Clone(c.Nodes()), c.isHolder)
+		log := open[string, int](t, others[0].Cache, "log")
 		for i := range 300 { // several round trips of log precede the reset
-			ok(t, others[0].Cache.Set("k", i))
+			ok(t, log.Set(within(t, 10*time.Second), "k", i))
 		}
 		time.Sleep(5 * time.Second)
 		keys := manyKeys("k", 40)
-		ok(t, c.m.SetMany(ctx, valuesFor(keys, 2)))
+		ok(t, c.m.SetMany(within(t, 10*time.Second), valuesFor(keys, 2)))
 		for _, name := range c.holders {
 			for _, other := range others {
 				c.Delay(name, other.Name, 50*time.Millisecond)
@@ -141,5 +142,5 @@ func TestReturningReplicaDoesNotServeAResetPartition(t *testing.T) {
 				})
 			}
 		}
-	})
+	}, imdgo.WithTimeout(80*time.Millisecond)) // shorter than a round trip
 }

@@ -36,7 +36,7 @@ const (
 	// leader. It must be well below deadTimeout. If too many of a partition's nodes are silent for
 	// deadTimeout, the leader resets the partition and its data is lost, although those nodes may still be
 	// alive. They must have stopped serving the partition by then. This holds even if they still follow an
-	// old metadata leader, because a leader without a majority steps down within a second.
+	// old metadata leader, because a leader without a majority steps down within a second, unless its disk hangs.
 	MaxContact = time.Second
 	// MaxGap is the shortest gap in a node's contact with the leader after which it must assume such a reset. It is
 	// below deadTimeout, because the leader may have last heard from the node before that gap.

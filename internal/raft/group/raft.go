@@ -100,6 +100,13 @@ func (r *Replica) quorumContact() time.Time {
 	return time.Time{}
 }
 
+// ConfirmLeadership reports whether this node is the leader, and a quorum is still in its term. Unlike
+// [Replica.HasQuorum], it needs no committed entry.
+func (r *Replica) ConfirmLeadership(ctx context.Context) bool {
+	term := r.currentTerm()
+	return r.isLeaderOf(term) && r.confirmTerm(ctx, term)
+}
+
 // confirmTerm reports whether a quorum of voters is still in the given term. This node must be the leader
 // of that term.
 func (r *Replica) confirmTerm(ctx context.Context, term uint64) bool {
