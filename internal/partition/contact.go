@@ -14,6 +14,8 @@ import (
 const (
 	// contactInterval is how often a node with partitions samples its contact with the metadata leader.
 	contactInterval = 250 * time.Millisecond
+	// confirmTimeout bounds a leader's call to its voters, which must not delay the next sample into a gap.
+	confirmTimeout = health.MaxGap - health.MaxContact - 2*contactInterval
 	// resetsTimeout bounds the wait for the resets of a gap. The timeout of calls may be shorter than a commit.
 	resetsTimeout = time.Minute
 )
@@ -77,7 +79,7 @@ func (p *Partitions) sampleContact(ctx context.Context, m *membership.Member) ti
 	if now.Sub(last) < health.MaxContact {
 		return last
 	}
-	ctx, cancel := context.WithTimeout(ctx, health.MaxContact)
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	if m.Metadata().ConfirmLeadership(ctx) { // UpdateContact omits the voters that are installing a snapshot
 		return now
