@@ -189,7 +189,7 @@ func (m *stateMachine) StoreConfiguration(index uint64, configuration raft.Confi
 		return
 	}
 	m.meta = stateMeta{
-		Index: index, Term: entry.Term,
+		LogPosition:        protocol.LogPosition{Index: index, Term: entry.Term},
 		configuration:      configuration.Clone(),
 		configurationIndex: index,
 	}
