@@ -356,24 +356,20 @@ func TestIsLocalFollowsDNS(t *testing.T) {
 }
 
 func TestBelongsToOther(t *testing.T) {
-	dns := &fakeDNS{hosts: map[string]string{
-		"b": "10.0.0.2", "b.shop": "10.0.0.2", "b.west": "10.0.0.9", "c": "10.0.0.3", "c.shop": "10.0.0.3",
-	}}
 	for _, test := range []struct {
 		seeds, addr, name string
 		want              bool
 	}{
 		{"a,b", "a:6701", "b.shop:6701", true},
 		{"a,b.shop", "a:6701", "b:6701", true},
-		{"a,new", "a:6701", "new.shop:6701", true}, // neither form has a record yet
 		{"a,b", "b:6701", "b.shop:6701", false},
 		{"a,b", "a:6701", "c.shop:6701", false},
-		{"a,b", "a:6701", "b.west:6701", false}, // another machine with the same first label
 		{"a,b", "a:6701", "b.shop:7000", false},
-		{"a,new", "a:6701", "newer:6701", false},
-		{"b,dns:shop", "10.0.0.2:6701", "b.shop:6701", false}, // a node needs its address in DNS too
+		{"a,b", "a:6701", "bb:6701", false},
+		{"10.0.0.1,b", "10.0.0.1:6701", "b.west:6701", false}, // an IP address has no record that could be wrong
+		{"b,srv:shop", "pod.shop:6701", "b.shop:6701", false}, // a node needs its address in DNS too
 	} {
-		got := seeds(t, dns, strings.Split(test.seeds, ",")...).BelongsToOther(t.Context(), test.addr, test.name)
+		got := seeds(t, nil, strings.Split(test.seeds, ",")...).BelongsToOther(test.addr, test.name)
 		if got != test.want {
 			t.Errorf("with the seeds %s, BelongsToOther(%s, %s) = %t, want %t", test.seeds, test.addr, test.name, got,
 				test.want)
