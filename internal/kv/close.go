@@ -131,7 +131,7 @@ func (s *Engine) shutDown(stopObservers func(), stopNode func() error) error {
 	err := stopNode()
 	finished := wait.WithTimeout(maxCallbackWait, s.goroutines.Wait)
 	if !finished {
-		s.Log.Warn("cache closed while a GetOrLoad or Update callback was still running",
+		s.Log.Warn("cache closed while a refresh or an Update callback was still running",
 			"event", "callback_still_running")
 	}
 	return err

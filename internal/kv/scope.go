@@ -44,9 +44,6 @@ func (r removal) mayRepeat() bool { return r.m != nil }
 
 type commitScopeKey struct{}
 
-// IsScopeKey reports whether key is the one under which a context holds its scope.
-func IsScopeKey(key any) bool { return key == commitScopeKey{} }
-
 // InScope reports whether ctx belongs to a call of AroundCommit that is still running.
 func InScope(ctx context.Context) bool { return scopeOf(ctx) != nil }
 

@@ -20,9 +20,8 @@ import (
 // Without the second event, both failures could be from one outage long ago. Without the fourth, the third could be
 // the start of a new outage. So a fallback ends only while loads succeed, and none returns in a later outage.
 //
-// A load can succeed while the source is down, as when it builds a page from cached prices. Such a load does not count;
-// see mayHaveReachedSource. But a function that returns early, say for a guest, looks like one that queries without its
-// context. Both count, because it is worse to accept a revoked token. So the first can end a fallback in an outage.
+// Any success counts. So a function that succeeds without its source, say from cached prices, can end a fallback in an
+// outage.
 //
 // The node notes a failure as the entry's validation, which takes no memory, and goes when a reload succeeds.
 
@@ -47,16 +46,6 @@ func (l *loader) hasFallbackEnded(h *kv.Hit) bool {
 	return ok && last.isLasting && time.Duration(l.lastSuccess.Load()) >= last.at
 }
 
-// awaitsSuccess reports whether no load of the map has succeeded since a reload last failed.
-func (l *loader) awaitsSuccess() bool { return l.lastSuccess.Load() < l.lastFailure.Load() }
-
-// mayHaveReachedSource reports whether the success of the function that was given c counts. A query checks its context,
-// and so does a nested miss. Without such a check, the function must be known to have made no nested call.
-func (c *loadContext) mayHaveReachedSource() bool {
-	s := &c.fetch.scope
-	return c.isChecked.Load() || (s.isWatched && !s.hasNestedCall.Load())
-}
-
 // recordFailure notes that a reload of the entry of h has failed.
 func (l *loader) recordFailure(h *kv.Hit) {
 	_, isRevalidated := l.revalidationAge(h.Key, h.Shard.Validation(h.Entry)) // by a reload that has overtaken this one
@@ -65,7 +54,6 @@ func (l *loader) recordFailure(h *kv.Hit) {
 	}
 	last, ok := l.failureOf(h)
 	now := l.group.uptime()
-	l.lastFailure.Store(nextSecond(now) * int64(time.Second))
 	success := time.Duration(l.lastSuccess.Load())
 	switch {
 	case !ok:

@@ -225,28 +225,6 @@ func TestFailuresOfAnEarlierDoubtDoNotCount(t *testing.T) {
 	})
 }
 
-// A page is built from a cached price, so its load succeeds although the source is down.
-func TestLoadFromNestedHitsEndsNoFallback(t *testing.T) {
-	testtier.Long(t)
-	run(t, 3, func(f *fixture) {
-		pages, prices := f.replicated(0, "pages"), f.replicated(0, "prices")
-		f.makeOverdue(pages, prices)
-		f.succeed(prices, 2)
-		time.Sleep(settle)
-		down := failing(quick, errRefused)
-		pageWith := func(price int) loadFunc {
-			return func(ctx context.Context, _ int) (int, error) { return prices.GetOrLoad(ctx, price, down.load) }
-		}
-		for i := range 3 {
-			f.start(pages, 1, pageWith(1)).want(1)
-			time.Sleep(time.Second)
-			f.start(pages, 100+i, pageWith(2)).want(1)
-			time.Sleep(overAMinute)
-		}
-		f.wantQueries(down, 3)
-	})
-}
-
 func TestLoadsThatMayReachTheSourceEndAFallback(t *testing.T) {
 	testtier.Long(t)
 	run(t, 3, func(f *fixture) {

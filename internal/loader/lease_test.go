@@ -110,30 +110,17 @@ func TestCanceledSecondLoadDoesNotReleaseTheLease(t *testing.T) {
 	})
 }
 
-// A slowText takes its own duration to format.
-type slowText time.Duration
-
-func (d slowText) String() string {
-	time.Sleep(time.Duration(d))
-	return "bug"
-}
-
-// The goroutine of a failed load may stall after its flight has ended, here to log a panic. If it still held the lease,
-// a retry would share that, and then lose it.
-func TestRetryKeepsItsLeaseWhileAFailedLoadEnds(t *testing.T) {
+// If a failed load still held the lease when its callers look again, the next load would share that, and then lose it.
+func TestNextLoadKeepsItsLeaseAfterAPanic(t *testing.T) {
 	run(t, 3, func(f *fixture) {
 		maps := f.open()
-		f.startWithin(slow/2, maps[1], 1, func(context.Context, int) (int, error) {
+		f.start(maps[1], 1, func(context.Context, int) (int, error) {
 			time.Sleep(slow)
-			panic(slowText(slow))
-		}).wantErr(imdgo.ErrTimeout)
-		time.Sleep(slow)
-		f.equal("logged panics before the retry", f.log.count("event=load_panicked"), 0)
-
+			panic("bug")
+		}).wait()
 		db := newDatabase(10 * slow)
 		f.start(maps[1], 1, db.load)
 		time.Sleep(slow)
-		f.equal("logged panics", f.log.count("event=load_panicked"), 1)
 		f.start(maps[2], 1, db.load).want(100)
 		f.wantQueries(db, 1)
 	})

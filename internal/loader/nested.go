@@ -27,11 +27,6 @@ type scope struct {
 	// hasReturned is true once the function has returned. callSource sets it. The function may have passed its context
 	// to a goroutine, whose later calls contribute nothing to the value, and so are not nested.
 	hasReturned atomic.Bool
-
-	// isWatched is true if even the hits within the function look for its scope, so that hasNestedCall is reliable.
-	// That slows all hits a little, so fetch.load sets it only if a success would matter; see awaitsSuccess.
-	isWatched     bool
-	hasNestedCall atomic.Bool // scopeOf has found the scope
 }
 
 // inner returns the scope of an uncached load within s, which may be nil.
@@ -48,30 +43,29 @@ func (s *scope) inner(mapName string, isPartitioned bool) *scope {
 // scopeKey is the key under which the context of a load function holds its scope.
 type scopeKey struct{ group *Group }
 
-// scopeOf returns the scope in which a call with the given context is nested, or nil. It notes the call there.
+// scopeOf returns the scope in which a call with the given context is nested, or nil.
 func (g *Group) scopeOf(ctx context.Context) *scope {
 	s, _ := guard.Value(ctx, scopeKey{g}).(*scope)
 	if s == nil || s.hasReturned.Load() {
 		return nil
 	}
-	s.hasNestedCall.Store(true)
 	return s
 }
 
 // openScopes counts the load functions that are running. It spares most hits the search of their context.
-type openScopes struct{ all, partitionedOrWatched atomic.Int64 }
+type openScopes struct{ all, partitioned atomic.Int64 }
 
 func (o *openScopes) add(s *scope, n int64) {
 	o.all.Add(n)
-	if s.isPartitioned || s.isWatched {
-		o.partitionedOrWatched.Add(n)
+	if s.isPartitioned {
+		o.partitioned.Add(n)
 	}
 }
 
-// skippingScopes returns the counter of the scopes that calls of the map must look for, mostly to skip the cache.
+// skippingScopes returns the counter of the scopes that make the calls of the map skip the cache.
 func (l *loader) skippingScopes() *atomic.Int64 {
 	if l.IsReplicated() {
-		return &l.group.scopes.partitionedOrWatched
+		return &l.group.scopes.partitioned
 	}
 	return &l.group.scopes.all
 }

@@ -149,7 +149,7 @@ func (fl *flight) obsoletesEntry() bool {
 		return true
 	}
 	isReplacement := fl.fetch.isRefresh() || fl.isReload
-	return isReplacement && r.panic == nil && !r.failed
+	return isReplacement && !r.failed
 }
 
 // registerWriteBack lets other calls find the write-back of b. Of two loads of a key, the one that started later

@@ -36,12 +36,12 @@ func slowProfile(_ context.Context, id string) (string, error) {
 
 // In each of these, work continues after the caller has returned and reused its memory.
 var ownershipSpecs = []spec{
-	{"a detached load keeps its key", func(t *testing.T, s *fixture) {
+	{"a write-back keeps its key", func(t *testing.T, s *fixture) {
 		m := openOn[string](t, s, "n1")
 		ok(t, m.Clear(ctx))
 		key, reuse := borrowed("ada")
 		_, err := m.GetOrLoad(within(t, 50*time.Millisecond), key, slowProfile)
-		wantErr(t, err, imdgo.ErrTimeout)
+		ok(t, err)
 		reuse("bob")
 		time.Sleep(time.Second)
 		wantLatest(t, m, "ada", "profile of ada")

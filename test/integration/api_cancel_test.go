@@ -39,7 +39,10 @@ func TestCanceledCallIsNoTimeout(t *testing.T) {
 		for _, err := range callAllMethods(canceledContext(), m, "k") {
 			wantCanceled(t, err)
 		}
-		_, err := m.GetOrLoad(canceledAfter(queryTime/2), "k", loadValue("v"))
+		_, err := m.GetOrLoad(canceledAfter(queryTime/2), "k", func(ctx context.Context, _ string) (string, error) {
+			<-ctx.Done()
+			return "", ctx.Err()
+		})
 		wantCanceled(t, err)
 		wantCanceled(t, cache.WaitReady(canceledContext()))
 		wantCanceled(t, cache.Cluster().Recover(canceledContext()))

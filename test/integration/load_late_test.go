@@ -149,27 +149,26 @@ func TestCallerLoadsAfterThreeHungQueries(t *testing.T) {
 	withQuickLoads(t, "", func(t *testing.T, _ *fixture, _ string, m mapOf[int]) {
 		const deadline = 200 * time.Millisecond
 		for range 3 {
-			_, err := m.GetOrLoad(ctxWithin(deadline), "k", hang(t))
-			wantErr(t, err, imdgo.ErrTimeout)
+			hang(t, m, deadline)
 		}
 		wantResults(t, result(m.GetOrLoad(ctxWithin(deadline), "k", loadAtOnce(1))), result(1, nil))
 	})
 }
 
-// hang returns a load function that ignores its context, and returns when the test ends.
-func hang(t *testing.T) func(context.Context, string) (int, error) {
-	return func(context.Context, string) (int, error) {
+// hang starts a call whose function ignores its context until the test ends. It returns at the call's deadline.
+func hang(t *testing.T, m mapOf[int], deadline time.Duration) {
+	go m.GetOrLoad(ctxWithin(deadline), "k", func(context.Context, string) (int, error) {
 		<-t.Context().Done()
 		return 0, nil
-	}
+	})
+	time.Sleep(deadline)
 }
 
 // The missing row is never cached, so each caller needs a query of its own beside the hung one.
 func TestQuickRetriesDoNotBackOff(t *testing.T) {
 	withQuickLoads(t, "", func(t *testing.T, _ *fixture, _ string, m mapOf[int]) {
 		const deadline = 200 * time.Millisecond
-		_, err := m.GetOrLoad(ctxWithin(deadline), "k", hang(t))
-		wantErr(t, err, imdgo.ErrTimeout)
+		hang(t, m, deadline)
 		noRow := func(context.Context, string) (int, error) { return 0, imdgo.ErrNotFound }
 		for range 10 {
 			_, err := m.GetOrLoad(ctxWithin(deadline), "k", noRow)
@@ -182,9 +181,10 @@ func TestQuickRetriesDoNotBackOff(t *testing.T) {
 func TestWaitingCallerLoadsWhenTheBackOffEnds(t *testing.T) {
 	withQuickLoads(t, "", func(t *testing.T, _ *fixture, _ string, m mapOf[int]) {
 		start := time.Now()
-		for range 4 {
-			_, err := m.GetOrLoad(ctxWithin(time.Second), "k", hang(t))
-			wantErr(t, err, imdgo.ErrTimeout)
+		go m.GetOrLoad(ctxWithin(time.Minute), "k", new(hangingSource).load)
+		time.Sleep(time.Second)
+		for range 3 {
+			hang(t, m, time.Second)
 		}
 		wantResults(t,
 			result(m.GetOrLoad(ctxWithin(5*time.Second), "k", loadAtOnce(1))), result(1, nil),

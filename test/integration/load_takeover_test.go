@@ -57,26 +57,20 @@ func TestHangingSourcesFailNoCallsOnHealthyNodes(t *testing.T) {
 	})
 }
 
-// Only the first load of a key outlasts its caller, and only until the timeout.
 func TestHangingQueriesAreCanceled(t *testing.T) {
 	testtier.Standard(t)
 	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {
 		var sources [3]hangingSource
 		var callers sync.WaitGroup
-		for i := range 3 * 150 { // for 15 s, which is longer than a load without callers lasts
+		for i := range 3 * 150 {
 			timeout := time.Duration(1+i%4) * 300 * time.Millisecond
 			callers.Go(func() { _, _ = m[i%3].GetOrLoad(ctxWithin(timeout), "k", sources[i%3].load) })
 			time.Sleep(time.Second / 30)
 		}
 		callers.Wait()
-		settle()
 		for i := range sources {
-			atMost(t, "queries of a node without callers", sources[i].running.Load(), 1)
-		}
-		time.Sleep(10 * time.Second)
-		for i := range sources {
-			atMost(t, "queries after the timeout", sources[i].running.Load(), 0)
+			atMost(t, "queries of a node without callers", sources[i].running.Load(), 0)
 		}
 	})
 }
@@ -128,7 +122,6 @@ func TestNestedCallTakesTheTimesOfItsOuterCaller(t *testing.T) {
 	})
 }
 
-// The functions of the pages keep waiting for the price after their callers have left.
 func TestTwoHangingNestedQueriesFailTwoCalls(t *testing.T) {
 	t.Parallel()
 	runOnAllNodes(t, "", func(t *testing.T, _ *fixture, m [3]mapOf[int]) {

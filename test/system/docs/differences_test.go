@@ -115,7 +115,13 @@ func TestValuesAndLimitsOfImdgo(t *testing.T) {
 		loaded, err := files.GetOrLoad(ctx, "large", load)
 		verify(t, "GetOrLoad returns a larger value", err == nil && len(loaded) == len(large) && files.Len() == 1)
 
-		slow := func(context.Context, string) ([]byte, error) { time.Sleep(6 * time.Minute); return nil, nil }
+		slow := func(ctx context.Context, _ string) ([]byte, error) {
+			select {
+			case <-time.After(6 * time.Minute):
+			case <-ctx.Done():
+			}
+			return nil, ctx.Err()
+		}
 		start := time.Now()
 		_, err = files.GetOrLoad(ctx, "slow", slow)
 		verify(t, "a load times out after five minutes",

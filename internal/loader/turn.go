@@ -1,0 +1,50 @@
+package loader
+
+import "slices"
+
+// Suppose that a report takes 12 s. One caller would wait for it, but ten others arrive every second, and leave after a
+// second. If any of them could load next, each load would be canceled, and the patient caller would starve.
+//
+// So one caller of a key has the turn: at first the one whose load starts first, and once that is canceled, the most
+// patient of the others. That caller waits for no other load. Late callers still retry beside it, but the cancellation
+// of a retry moves no turn, or the loads would pile up.
+//
+// A late caller that has waited for another node also passes the turn, because it has only half of its time for a load.
+//
+// All functions in this file require Group.mu.
+
+// passTurn gives the turn to the most patient caller with the given signature, unless a useful load has it.
+func (k *keyState) passTurn(signature any) {
+	keepsTurn := func(fl *flight) bool {
+		return fl.fetch.owner == k.turn && !fl.isFutile.Load() && !fl.fetch.isCanceled()
+	}
+	if k.turn != nil && slices.ContainsFunc(k.flights, keepsTurn) {
+		return
+	}
+	k.turn = nil
+	for _, w := range k.waiters {
+		r := w.request
+		isBetter := r.signature == signature && (k.turn == nil || r.isMorePatientThan(k.turn))
+		if isBetter && r.checkTime() == nil {
+			k.turn = r
+		}
+	}
+	if k.turn != nil {
+		k.turn.wake()
+	}
+}
+
+// isMorePatientThan compares deadlines. Without any, the caller that has stayed for longer is likelier to stay.
+func (r *request) isMorePatientThan(other *request) bool {
+	if r.hasDeadline {
+		return other.hasDeadline && r.deadline.After(other.deadline)
+	}
+	return other.hasDeadline || r.deadline.Before(other.deadline)
+}
+
+// awaitsTurn reports whether w leaves its key to the caller that has the turn, because that will at once load or leave.
+// A batch may do neither, if it waits for other keys.
+func (w *waiter) awaitsTurn() bool {
+	r, next := w.request, w.state.turn
+	return next != nil && next != r && next.signature == r.signature && !next.source.isMany() && !next.isLoading()
+}
