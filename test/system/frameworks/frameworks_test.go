@@ -1,8 +1,9 @@
-// Package frameworks runs imdgo behind web frameworks that reuse the memory of a request: both Gin and Fiber their
-// contexts, and Fiber its strings. It also runs the session store with scs itself.
+// Package frameworks runs imdgo behind web frameworks that reuse the memory of a request: Gin and Fiber their contexts,
+// Fiber its strings, and chi its URL parameters. It also runs the session store with scs itself.
 package frameworks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"time"
 
 	"github.com/gin-gonic/gin"
+	"github.com/go-chi/chi/v5"
 	"github.com/gofiber/fiber/v3"
 
 	"github.com/inelpandzic/imdgo"
@@ -54,25 +56,34 @@ func newService(t *testing.T, cache *imdgo.Cache) *service {
 	return &service{map[string]*imdgo.Map[string, string]{"loaded": loaded, "refreshed": refreshed}}
 }
 
-// load returns the data of a user. Like a database layer with row-level security, it prefers the user in ctx.
-func load(ctx context.Context, user string) (string, error) {
+// load returns the data of a user. Like a database layer with row-level security, it prefers the user of the request,
+// which it finds in ctx, or else by calling captured.
+func load(ctx context.Context, user string, captured func() string) (string, error) {
 	if rand.N(5) == 0 {
 		time.Sleep(slowLoad)
 	}
-	if scoped, ok := ctx.Value("user").(string); ok {
-		user = scoped
+	if rand.N(2) == 0 && ctx.Err() != nil { // the others ignore their deadline
+		return "", ctx.Err()
 	}
-	return "data of " + user, nil
+	scoped, _ := ctx.Value("user").(string)
+	return "data of " + cmp.Or(scoped, chi.URLParamFromCtx(ctx, "user"), captured(), user), nil
 }
 
-// serve handles a request for a user's entry in the named map.
-func (s *service) serve(ctx context.Context, method, name, user string) (status int, body string) {
+// serve handles a request for a user's entry in the named map. If captured is not nil, it reads the request.
+func (s *service) serve(ctx context.Context, method, name, user string, captured func() string) (int, string) {
+	if captured == nil || name == "refreshed" { // RefreshAfter forbids it
+		captured = func() string { return "" }
+	}
+	var status int
+	var body string
 	var err error
 	if method == http.MethodDelete {
 		status, err = http.StatusNoContent, s.maps[name].Invalidate(ctx, user)
 	} else {
 		status = http.StatusOK
-		body, err = s.maps[name].GetOrLoad(ctx, user, load)
+		body, err = s.maps[name].GetOrLoad(ctx, user, func(ctx context.Context, user string) (string, error) {
+			return load(ctx, user, captured)
+		})
 	}
 	switch {
 	case errors.Is(err, imdgo.ErrTimeout):
@@ -92,9 +103,38 @@ func startGin(t *testing.T, s *service) (url string) {
 		defer cancel()
 		c.Request = c.Request.WithContext(ctx)
 		c.Set("user", c.Param("user"))
-		c.String(s.serve(c, c.Request.Method, c.Param("map"), c.Param("user")))
+		c.String(s.serve(c, c.Request.Method, c.Param("map"), c.Param("user"), nil))
 	})
-	server := httptest.NewServer(router)
+	return startServer(t, router)
+}
+
+// startCapturingGin passes the request's own context, but the load function captures Gin's.
+func startCapturingGin(t *testing.T, s *service) (url string) {
+	gin.SetMode(gin.ReleaseMode)
+	router := gin.New()
+	router.Any("/:map/:user", func(c *gin.Context) {
+		ctx, cancel := context.WithTimeout(c.Request.Context(), requestTimeout)
+		defer cancel()
+		captured := func() string { return c.Param("user") }
+		c.String(s.serve(ctx, c.Request.Method, c.Param("map"), c.Param("user"), captured))
+	})
+	return startServer(t, router)
+}
+
+func startChi(t *testing.T, s *service) (url string) {
+	router := chi.NewRouter()
+	router.HandleFunc("/{map}/{user}", func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
+		defer cancel()
+		status, body := s.serve(ctx, r.Method, chi.URLParam(r, "map"), chi.URLParam(r, "user"), nil)
+		w.WriteHeader(status)
+		_, _ = io.WriteString(w, body) // the client may have left
+	})
+	return startServer(t, router)
+}
+
+func startServer(t *testing.T, handler http.Handler) (url string) {
+	server := httptest.NewServer(handler)
 	t.Cleanup(server.Close)
 	return server.URL
 }
@@ -105,7 +145,7 @@ func startFiber(t *testing.T, s *service) (url string) {
 		c.Locals("user", strings.Clone(c.Params("user")))
 		ctx, cancel := context.WithTimeout(c, requestTimeout)
 		defer cancel()
-		status, body := s.serve(ctx, c.Method(), c.Params("map"), c.Params("user"))
+		status, body := s.serve(ctx, c.Method(), c.Params("map"), c.Params("user"), nil)
 		return c.Status(status).SendString(body)
 	})
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -163,7 +203,9 @@ func send(ctx context.Context, client *http.Client, method, url string) (status 
 }
 
 func TestNoResponseHasTheDataOfAnotherKey(t *testing.T) {
-	for name, start := range map[string]func(*testing.T, *service) string{"Gin": startGin, "Fiber": startFiber} {
+	for name, start := range map[string]func(*testing.T, *service) string{
+		"chi": startChi, "Gin": startGin, "Gin, captured": startCapturingGin, "Fiber": startFiber,
+	} {
 		t.Run(name, func(t *testing.T) {
 			var urls []string
 			for _, n := range imdgotest.NewCluster(t, 3, imdgotest.WithLoopback()).Nodes() {
