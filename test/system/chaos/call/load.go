@@ -22,8 +22,8 @@ func DatabaseVersion() int64 { return time.Now().UnixNano() }
 // CacheTimeout is the default of WithTimeout, which all nodes use.
 const CacheTimeout = 10 * time.Second
 
-// Query is one run of a load function. Queries are reported separately from calls, because refreshes, and
-// loads that outlive their callers, belong to no call.
+// Query is one run of a load function. Queries are reported separately from calls, because refreshes belong to no
+// call.
 type Query struct {
 	Map     string
 	Keys    []string
@@ -101,7 +101,7 @@ func (d *database) takeLookups() []Lookup {
 
 // load calls GetOrLoad or GetOrLoadMany, and reports the queries.
 func (c *Caller) load(ctx context.Context, m loadingMap, req *Call, res *Result) error {
-	var loaded atomic.Bool // the function may run after the call has returned
+	var loaded atomic.Bool // a refresh runs after the call has returned
 	values, err := getOrLoad(ctx, m, req, func(ctx context.Context, keys []string) (map[string]Value, error) {
 		loaded.Store(true)
 		return c.build(ctx, req, keys)

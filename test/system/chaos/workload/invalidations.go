@@ -24,8 +24,8 @@ type invalidations struct {
 const (
 	// maxQueryTime is the maximum duration of a query to a healthy database.
 	maxQueryTime = 30 * time.Millisecond
-	// hungTimeout is the longest timeout of a call whose query hangs.
-	hungTimeout = 100 * time.Millisecond
+	// hungTimeout is the timeout of a hurried call whose query hangs, and hungTime that of a patient one.
+	hungTimeout, hungTime = 100 * time.Millisecond, 3 * time.Second
 	// slowQueryTime is the duration of a query that works, but outlasts the cache's timeout.
 	slowQueryTime = CacheTimeout + 2*time.Second
 	// maxWaitWithoutDeadline is the time within which a load without a deadline must succeed, whatever the faults.
@@ -165,6 +165,8 @@ func (w *invalidations) commitPages(c *Client, name string, keys []string) *Even
 func (w *invalidations) load(c *Client) {
 	names := c.recorder.run.Cluster.Names()
 	unhealthy := names[c.recorder.run.Seed%uint64(len(names))]
+	var slow sync.WaitGroup
+	defer slow.Wait()
 	for c.Next() {
 		node := c.AnyNode()
 		req := w.anyRow(c, call.Load)
@@ -172,9 +174,11 @@ func (w *invalidations) load(c *Client) {
 		if c.IntN(4) == 0 {
 			req.Kind = call.LoadMany
 			req.Keys = w.keys()[c.IntN(len(w.keys())):]
-		} else if node == unhealthy && c.IntN(8) == 0 { // the load outlives its caller, and returns a stale value
-			req.Delay = c.upTo(3 * time.Second)
-			req.Timeout = 20 * time.Millisecond
+		} else if node == unhealthy && c.IntN(8) == 0 { // the load returns a stale value, or is canceled
+			req.Delay = c.upTo(hungTime)
+			req.Timeout = hungTime * 2 / 3
+			slow.Go(func() { c.Do(node, req) })
+			continue
 		} else if c.IntN(8) == 0 { // a release without TagsFunc must keep the tags
 			req.Kind = call.Rewrite
 			req.Timeout = minTimeout
@@ -205,13 +209,17 @@ func (w *invalidations) loadHotKey(c *Client) {
 // loadHungKey requests a key of which up to three loads hang, on any nodes. Only InvalidateAll affects the key,
 // so their leases are rarely revoked.
 func (w *invalidations) loadHungKey(c *Client) {
+	var hanging sync.WaitGroup
+	defer hanging.Wait()
 	for n := 0; c.pause(c.upTo(2 * time.Second)); n++ {
 		req := w.anyRow(c, call.Load)
 		req.Keys = []string{fmt.Sprint("hung ", n)}
 		req.Delay = time.Hour
-		req.Timeout = hungTimeout
 		for range 1 + c.IntN(3) {
-			c.DoOnAny(req)
+			node, hung := c.AnyNode(), req
+			hung.Timeout = []time.Duration{hungTimeout, hungTime}[c.IntN(2)]
+			hanging.Go(func() { c.Do(node, hung) })
+			time.Sleep(hungTimeout)
 		}
 		req.Delay = c.queryTime()
 		req.Timeout = minTimeout << c.IntN(4)
@@ -229,13 +237,15 @@ func (w *invalidations) loadSlowKey(c *Client) {
 		node := c.AnyNode()
 		req := w.anyRow(c, call.Load)
 		req.Keys = []string{fmt.Sprint("slow ", n)}
+		var callers sync.WaitGroup
 		if c.IntN(2) == 0 {
-			c.Do(node, call.Call{Kind: call.Load, Map: req.Map, Keys: req.Keys, Delay: time.Hour, Timeout: hungTimeout})
+			hung := call.Call{Kind: call.Load, Map: req.Map, Keys: req.Keys, Delay: time.Hour, Timeout: hungTime}
+			callers.Go(func() { c.Do(node, hung) })
+			time.Sleep(hungTimeout)
 		}
 		req.Delay = slowQueryTime
 		req.NoDeadline = true
 		req.Timeout = maxWaitWithoutDeadline
-		var callers sync.WaitGroup
 		for _, node := range []string{node, node, node, c.AnyNode()} {
 			callers.Go(func() { c.Do(node, req) })
 			time.Sleep(c.upTo(time.Second))

@@ -179,8 +179,11 @@ func missBehindHungLoad(c *Client) {
 	}
 	hung := load
 	hung.Delay = time.Hour
-	hung.Timeout = hungTimeout
-	c.Do(names[first], hung)
+	hung.Timeout = finalTimeout * 3 / 4 // beyond the half time of the second call
+	var hanging sync.WaitGroup
+	defer hanging.Wait()
+	hanging.Go(func() { c.Do(names[first], hung) })
+	time.Sleep(hungTimeout)
 	c.Do(second, load)
 }
 

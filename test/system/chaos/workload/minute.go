@@ -123,7 +123,7 @@ func wasUndrained(run *Run, commit, last *Event) bool {
 }
 
 // slowestQuery returns the duration of the longest query that may have been running at a commit. A query starts before
-// its call ends, and may outlive it.
+// its call ends, and with RefreshAfter may outlive it.
 func slowestQuery(loads []*Event, commit *Event) (slowest time.Duration) {
 	for _, e := range loads {
 		if e.To+e.Call.Delay >= commit.From {

@@ -199,7 +199,8 @@ func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *V
 			}
 			// Excuse: a load that started before the outage does not cache its result, so it adds a query. So does each
 			// of the node's own writes and invalidations, and each call whose query hangs; see
-			// docs/limits.md#outages-and-reloads.
+			// docs/limits.md#outages-and-reloads. So does each call that reaches its deadline while its own function
+			// runs; see docs/limits.md#canceled-loads.
 			limit := 2 + int((to-from)/localLifetime(k.mapName))
 			own := slices.DeleteFunc(slices.Clone(during), func(e *Event) bool {
 				rewrites := e.Call.Kind == call.Rewrite && k.mapKey == mapKey{e.Call.Map, e.Call.Keys[0]}
@@ -211,7 +212,7 @@ func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *V
 				readsMap := e.Call.Map == k.mapName || (call.NestsInCache(e.Call.Map) && source == k.mapName)
 				return e.process() != k.process || !readsMap || !slices.Contains(e.Call.Keys, k.key)
 			})
-			limit += len(only(own, func(e *Event) bool { return e.Call.Delay > maxQueryTime }))
+			limit += len(only(own, func(e *Event) bool { return e.Call.Delay > maxQueryTime || timedOutLoading(e) }))
 			if n > limit {
 				return violation(fmt.Sprintf("a node without a leader queried one key %d times, want at most %d", n,
 					limit), own...)
@@ -219,6 +220,11 @@ func checkOutageQueries(run *Run, calls []*Event, queries map[mapKey][]query) *V
 		}
 	}
 	return nil
+}
+
+// timedOutLoading reports whether a call has run its function, and has then failed at its deadline.
+func timedOutLoading(e *Event) bool {
+	return e.Result.Loaded && e.failedWith(imdgo.ErrTimeout) && e.To-e.From >= e.Call.Timeout
 }
 
 // localLifetime returns how long a node without a leader serves a value that it has loaded, before it queries
