@@ -245,3 +245,16 @@ func BenchmarkEvict(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkAbsentTags invalidates 4,000 tags that no entry has, beside 1,000 maps with tagged entries.
+func BenchmarkAbsentTags(b *testing.B) {
+	r := &replica{t: b, Machine: New(nil)} // without the checks of invariants
+	for i := range 1000 {
+		m := command.Target{Name: strconv.Itoa(i), Type: sessions.Type}
+		r.do(0, setTagged(m, "k", noTTL, numberedTags(m.Name+"/", 4)...))
+	}
+	absent := deleteTagged(numberedTags("absent", 4000)...)
+	for b.Loop() {
+		r.do(0, absent)
+	}
+}
