@@ -2,6 +2,7 @@ package invalidation
 
 import (
 	"fmt"
+	"iter"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 )
@@ -56,7 +57,7 @@ func (q *Queue) enforceMemoryLimit() {
 		u = measure(q.batches, failing, true)
 	}
 	for u.exceeds(limit) {
-		q.widen(q.batches, failing, u.largest)
+		q.widen(q.batches, failing, largestShare(q.batches, failing, keepsTags))
 		q.compact(0)
 		u = measure(q.batches, failing, keepsTags)
 	}
@@ -71,54 +72,76 @@ func (q *Queue) enforceMemoryLimit() {
 // A usage is the memory that some groups retain in some batches.
 type usage struct {
 	widenable int64 // of the removals that may be widened
-	largest   Map   // has the largest share of widenable; the zero value stands for the tags
 	keptTags  int64 // of the tags that must stay exact
 }
 
 func (u usage) exceeds(limit int64) bool { return u.widenable > max(limit, 0) }
 
-// measure returns the usage of the groups in the batches.
+// measure returns the usage of the groups in the batches. Every invalidation in an outage calls it, so it must not
+// allocate.
 func measure(batches []*batch, cursors []*cursor, keepsTags bool) (u usage) {
 	if len(cursors) == 0 {
 		return u
 	}
-	shares := make(map[Map]int64)
-	count := func(m Map, bytes int64) {
-		u.widenable += bytes
-		shares[m] += bytes
-		if shares[m] > shares[u.largest] {
-			u.largest = m
-		}
-	}
-	for _, b := range batches {
-		retainsTags := false
-		for _, c := range cursors {
-			p := b.parts[c.slot()]
-			if p == nil {
-				continue
-			}
-			retainsTags = retainsTags || p.scope == listedTags
-			for _, l := range p.lists {
-				count(l.m, l.memory())
-			}
-		}
-		if retainsTags && keepsTags {
-			u.keptTags += b.tags.memory()
-		} else if retainsTags {
-			count(Map{}, b.tags.memory())
+	for m, bytes := range shares(batches, cursors) {
+		if keepsTags && m == (Map{}) {
+			u.keptTags += bytes
+		} else {
+			u.widenable += bytes
 		}
 	}
 	return u
+}
+
+// largestShare returns the map that has the largest part of the widenable usage. The zero value stands for the tags.
+func largestShare(batches []*batch, cursors []*cursor, keepsTags bool) (largest Map) {
+	totals := make(map[Map]int64)
+	for m, bytes := range shares(batches, cursors) {
+		if keepsTags && m == (Map{}) {
+			continue
+		}
+		totals[m] += bytes
+		if totals[m] > totals[largest] {
+			largest = m
+		}
+	}
+	return largest
+}
+
+// shares yields the memory of each list of keys that the groups retain in the batches, with its map, and that of each
+// list of tags, with the zero value.
+func shares(batches []*batch, cursors []*cursor) iter.Seq2[Map, int64] {
+	return func(yield func(Map, int64) bool) {
+		for _, b := range batches {
+			retainsTags := false
+			for _, c := range cursors {
+				p := b.parts[c.slot()]
+				if p == nil {
+					continue
+				}
+				retainsTags = retainsTags || p.scope == listedTags
+				for _, l := range p.lists {
+					if !yield(l.m, l.memory()) {
+						return
+					}
+				}
+			}
+			if retainsTags && !yield(Map{}, b.tags.memory()) {
+				return
+			}
+		}
+	}
 }
 
 // widenAttempt widens the largest removals of an attempt that was too large. If only tags that must stay exact are
 // left, it drops them.
 func (q *Queue) widenAttempt(a *attempt) {
 	cursors := []*cursor{a.cursor}
-	u := measure(a.batches, cursors, q.cfg.KeepsTags())
+	keepsTags := q.cfg.KeepsTags()
+	u := measure(a.batches, cursors, keepsTags)
 	switch {
 	case u.widenable > 0:
-		q.widen(a.batches, cursors, u.largest)
+		q.widen(a.batches, cursors, largestShare(a.batches, cursors, keepsTags))
 	case u.keptTags > 0:
 		q.dropTags(a)
 	}

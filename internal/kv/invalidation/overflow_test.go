@@ -3,6 +3,8 @@ package invalidation_test
 import (
 	"errors"
 	"math/rand/v2"
+	"runtime"
+	"strconv"
 	"testing"
 	"time"
 
@@ -138,6 +140,25 @@ func TestRepeatedTagsDoNotOverflow(t *testing.T) {
 		}
 		if pending, _ := n.Pending(); pending != len(tags) || n.hasLogged("invalidations_overflowed") {
 			t.Errorf("%d tags are pending, want %d without an overflow", pending, len(tags))
+		}
+	})
+}
+
+func TestOutageAllocatesNothingPerMapWithPendingKeys(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.startOutage(metadata)
+		for i := range 300 {
+			n.add(invalidation.Map{Name: strconv.Itoa(i), Set: new(invalidation.Set)}, "a")
+		}
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		const calls = 100
+		for range calls {
+			n.add(n.prices, "a")
+		}
+		runtime.ReadMemStats(&after)
+		if bytes := (after.TotalAlloc - before.TotalAlloc) / calls; bytes > 8<<10 {
+			t.Errorf("an invalidation allocates %d bytes, want at most 8 KiB", bytes)
 		}
 	})
 }
