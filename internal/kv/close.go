@@ -69,6 +69,9 @@ func (w *runningWrites) finish(ctx context.Context) error {
 	return w.finishErr
 }
 
+// CloseStarted returns a context that is canceled before Close waits for the running writes.
+func (s *Engine) CloseStarted() context.Context { return s.writes.closing }
+
 // DiscardInvalidations keeps Close from waiting for pending invalidations, and from checking out.
 func (s *Engine) DiscardInvalidations() {
 	if s.checkIns != nil {

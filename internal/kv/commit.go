@@ -1,7 +1,6 @@
 package kv
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,21 +8,20 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/guard"
-	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
-// This file runs the function of AroundCommit in a scope (scope.go), and sends what the scope has collected. After a
-// failure, it does so twice (repeat.go).
+// This file runs the function of AroundCommit in a scope (scope.go), and sends again what the scope has collected
+// (joint.go). After a failure, it repeats that later (repeat.go).
 
 // cancelDelay is how long a write continues after its request has ended. A statement that is canceled may commit
 // although it returns an error, and its caller then rarely gets as far as Invalidate.
 const cancelDelay = 5 * time.Second
 
 // AroundCommit calls write in a new scope, and sends the scope's invalidations however write ends. It takes the
-// application's context.
-func (s *Engine) AroundCommit(ctx context.Context, write func(context.Context) error) (err error) {
+// application's context, and whether that belongs to a load function.
+func (s *Engine) AroundCommit(ctx context.Context, isInLoad bool, write func(context.Context) error) (err error) {
 	s.writes.begin() // before the check: either Close sees this write, or the write sees Close
 	defer s.writes.end()
 	outer := scopeOf(ctx)
@@ -33,12 +31,19 @@ func (s *Engine) AroundCommit(ctx context.Context, write func(context.Context) e
 	}
 
 	scope := beginScope(outer)
-	ctx = context.WithValue(context.WithoutCancel(ctx), commitScopeKey{}, scope)
-	ctx, cancel := s.delayCancel(ctx, request)
+	ctx = context.WithValue(ctx, commitScopeKey{}, scope)
+	var cancel context.CancelFunc
+	if outer != nil || isInLoad { // the outer scope has the delay, and a load's callers rely on its timeout
+		ctx, cancel = context.WithCancel(ctx)
+	} else {
+		ctx, cancel = s.delayCancel(context.WithoutCancel(ctx), request)
+	}
 	hasSucceeded := false // also after a panic
 	defer func() {
-		cancel() // first, which rolls back a transaction that write has left open
-		sendErr := sendCollected(scope.end(), hasSucceeded)
+		// Cancel first, so that no statement starts with ctx after the invalidations. database/sql then also rolls back
+		// a transaction that write has left open, but pgx does not.
+		cancel()
+		sendErr := scope.finish(hasSucceeded)
 		if sendErr != nil {
 			err = errors.Join(err, fmt.Errorf("after a database write that may have committed: %w", sendErr))
 		}
@@ -84,69 +89,20 @@ func (s *Engine) delayCancel(ctx, request context.Context) (context.Context, con
 	}
 }
 
-// sendCollected sends the removals of a scope that has ended. Unless its write has succeeded, it queues their repeats.
-func sendCollected(removals []removal, hasSucceeded bool) error {
-	err := sendTogether(removals)
+// finish ends c, and sends its removals again. Unless its write has succeeded, it queues their repeats. Within another
+// scope, an instance does not wait, because that one's transaction may hold locks.
+func (c *commitScope) finish(hasSucceeded bool) error {
+	removals := c.end()
+	waiting := context.Background()
+	if c.outer.innermostOpen() != nil {
+		waiting = noWait
+	}
+	err := sendTogether(waiting, removals)
+	if !hasSucceeded {
+		queueRepeats(removals)
+	}
 	for _, r := range removals {
-		if r.mayRepeat() && !hasSucceeded {
-			r.engine.queueRepeat(r)
-		}
 		r.engine.writes.end()
 	}
 	return err
-}
-
-// jointWaits holds what the invalidations of a scope would each have waited for. It travels in their context; see
-// [Engine.awaitInvalidation].
-type jointWaits map[*Engine]*jointWait
-
-type jointWaitsKey struct{}
-
-// add adds a ticket of s.
-func (j jointWaits) add(s *Engine, t *invalidation.Ticket, everywhere bool) {
-	if j[s] == nil {
-		j[s] = new(jointWait)
-	}
-	w := j[s]
-	w.tickets = append(w.tickets, t)
-	w.everywhere = w.everywhere || everywhere
-}
-
-// sendTogether sends removals in order, waits once for all of them, and returns the first error.
-func sendTogether(removals []removal) (err error) {
-	if len(removals) == 0 {
-		return nil
-	}
-	waits := make(jointWaits)
-	ctx, cancel := context.WithTimeout(context.Background(), invalidation.MaxWait) // for all calls of confirmMismatch
-	defer cancel()
-	ctx = context.WithValue(ctx, jointWaitsKey{}, waits)
-	// A client waits for each removal. After a timeout, it skips the others of that map, which could each take as long.
-	type target struct {
-		engine *Engine
-		m      *Shared
-	}
-	hasTimedOut := make(map[target]bool)
-	for _, r := range removals {
-		var sendErr error
-		t := target{r.engine, r.m}
-		switch {
-		case !r.engine.IsClient():
-			sendErr = r.send(ctx)
-		case !hasTimedOut[t]:
-			sendErr = r.send(context.Background())
-			hasTimedOut[t] = errors.Is(sendErr, context.DeadlineExceeded)
-		}
-		err = cmp.Or(err, sendErr)
-	}
-	for s, w := range waits {
-		err = cmp.Or(err, s.awaitJointly(*w))
-	}
-	return err
-}
-
-func (s *Engine) awaitJointly(w jointWait) (err error) {
-	defer errs.Catch(s.Fail, &err)
-	_, err = s.awaitTickets(context.Background(), w)
-	return errs.Wrap("invalidating entries", "", err)
 }

@@ -1,6 +1,9 @@
 package kv
 
-import "github.com/inelpandzic/imdgo/internal/encoding/command"
+import (
+	"github.com/inelpandzic/imdgo/fsm"
+	"github.com/inelpandzic/imdgo/internal/encoding/command"
+)
 
 // This file tells whether there are entries that nothing can reload, such as sessions.
 
@@ -28,11 +31,15 @@ func (s *Engine) mayHaveTaggedSessions() bool {
 		return true
 	}
 	for id, r := range registrations {
-		policy := r.Declared[command.FieldPolicy]
 		_, isUntagged := s.untaggedMaps.Load(id.Name)
-		if policy.Valid && policy.Value == uint64(command.NoEviction) && !isUntagged {
+		if hasNoEviction(r) && !isUntagged {
 			return true
 		}
 	}
 	return false
+}
+
+func hasNoEviction(r fsm.Registration) bool {
+	policy := r.Declared[command.FieldPolicy]
+	return policy.Valid && policy.Value == uint64(command.NoEviction)
 }

@@ -20,7 +20,7 @@ const (
 	// repeatDelay is the time from a failed write to its repeat.
 	repeatDelay = time.Minute
 	// maxRepeatBytes limits the memory of the waiting repeats, because all writes fail while the database is down. It
-	// suffices for about 50,000 calls with one short key each.
+	// suffices for about 50,000 calls with one short key each. See queueRepeats for larger writes.
 	maxRepeatBytes = 12 << 20
 	// repeatOverhead and keyOverhead estimate the memory of a repeat and of a key, apart from the text of the key.
 	repeatOverhead = 192
@@ -35,10 +35,21 @@ func RetainedSize(key string) int { return keyOverhead + len(key) }
 // A repeat is a removal that waits to be sent again.
 type repeat struct {
 	removal
-	due time.Time
+	due   time.Time
+	bytes int // its part of repeatQueue.bytes
 }
 
-func (r repeat) size() int { return repeatOverhead + r.keyBytes }
+func (r removal) size() int { return repeatOverhead + r.keyBytes }
+
+// mayRepeat reports whether r spares the entries that were stored later, and that nothing can reload.
+func (r removal) mayRepeat() bool {
+	if r.m == nil {
+		return !r.engine.mayHaveTaggedSessions()
+	}
+	mayBeOnlyCopy := r.m.noEviction || hasNoEviction(r.m.registration())
+	hasLoaded := r.m.Shared.observed.Load()
+	return !mayBeOnlyCopy || hasLoaded
+}
 
 // A repeatQueue holds repeats in the order of their due times. One goroutine serves it while it is not empty.
 type repeatQueue struct {
@@ -49,8 +60,21 @@ type repeatQueue struct {
 	bytes   int
 }
 
+// queueRepeats queues the repeats of a failed write. A large one, such as an import, counts as less than half of the
+// queue: the process has held its keys until now anyway, and other writes need room too.
+func queueRepeats(removals []removal) {
+	total := 0
+	for _, r := range removals {
+		total += r.size()
+	}
+	divisor := 1 + total/(maxRepeatBytes/2)
+	for _, r := range removals {
+		r.engine.queueRepeat(r, max(r.size()/divisor, 1))
+	}
+}
+
 // queueRepeat has r sent again after repeatDelay, or when Close starts.
-func (s *Engine) queueRepeat(r removal) {
+func (s *Engine) queueRepeat(r removal, bytes int) {
 	if s.IsClient() || s.IsClosed() { // neither works in the background
 		return
 	}
@@ -67,9 +91,8 @@ func (s *Engine) queueRepeat(r removal) {
 			return
 		}
 	}
-	added := repeat{r, time.Now().Add(repeatDelay)}
-	q.repeats = append(q.repeats, added)
-	q.bytes += added.size()
+	q.repeats = append(q.repeats, repeat{r, time.Now().Add(repeatDelay), bytes})
+	q.bytes += bytes
 }
 
 // sendRepeats serves the queue until it is empty.
@@ -77,8 +100,10 @@ func (s *Engine) sendRepeats() {
 	for hasMore := true; hasMore; {
 		r := s.repeats.first()
 		wait.Sleep(s.writes.closing, time.Until(r.due))
-		if err := r.send(noWait); err != nil {
-			s.warnNotRepeated(err)
+		if r.mayRepeat() { // only now, because any instance may have opened such a map meanwhile
+			if err := sendTogether(noWait, []removal{r.removal}); err != nil {
+				s.warnNotRepeated(err)
+			}
 		}
 		hasMore = s.repeats.dropFirst()
 	}
@@ -117,7 +142,7 @@ func (q *repeatQueue) first() repeat {
 func (q *repeatQueue) dropFirst() (hasMore bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.bytes -= q.repeats[0].size()
+	q.bytes -= q.repeats[0].bytes
 	q.repeats[0] = repeat{}
 	q.repeats = q.repeats[1:]
 	if len(q.repeats) == 0 {

@@ -15,8 +15,11 @@ import (
 // misses, loads 3, and caches that until its TTL.
 //
 // So a call of AroundCommit is a scope, which collects the invalidations that are made with its context, and sends them
-// when it ends. That context may hold a transaction whichever cache receives it, so a scope applies to all caches of
-// the process. The functions in this file take the application's context, not a guarded one.
+// when it ends. The transaction must not read the 3 either, and Get has no context. So each invalidation is also sent
+// at once.
+//
+// The context may hold a transaction whichever cache receives it, so a scope applies to all caches of the process. The
+// functions in this file take the application's context, not a guarded one.
 
 // OpenScopes counts the scopes that have not ended. It spares a hit the search of its context. Other packages only read
 // it.
@@ -34,13 +37,10 @@ type commitScope struct {
 // A removal is an invalidation that waits for the end of a scope. It counts as a running write of its engine.
 type removal struct {
 	engine   *Engine
-	m        *Shared // identifies the map; nil for tags
+	m        *Map // nil for tags
 	send     func(context.Context) error
-	keyBytes int // the memory of the keys that send retains
+	keyBytes int // the memory of the keys or tags that send retains
 }
-
-// mayRepeat reports whether r may be sent again. A tag applies to all maps, so its repeat could remove a later session.
-func (r removal) mayRepeat() bool { return r.m != nil }
 
 type commitScopeKey struct{}
 
@@ -53,6 +53,11 @@ func scopeOf(ctx context.Context) *commitScope {
 		return nil
 	}
 	c, _ := guard.Value(ctx, commitScopeKey{}).(*commitScope)
+	return c.innermostOpen()
+}
+
+// innermostOpen returns c, which may be nil, or if that has ended, the next scope around it that has not.
+func (c *commitScope) innermostOpen() *commitScope {
 	for c != nil && c.hasEnded.Load() {
 		c = c.outer
 	}
@@ -88,9 +93,9 @@ func (c *commitScope) end() []removal {
 	return removals
 }
 
-// collectOrSend adds r to each scope of ctx, because any of them may contain the commit. Without a scope, it sends r
-// now. It also does so after Close, so that the error can still cause a rollback.
-func (r removal) collectOrSend(ctx context.Context) error {
+// sendAndCollect sends r, and adds it to each scope of ctx, because any of them may contain the commit. Within a scope,
+// it does not wait, because the transaction may hold locks. An error can still cause a rollback.
+func (r removal) sendAndCollect(ctx context.Context) error {
 	isCollected := false
 	if !r.engine.IsClosed() {
 		for c := scopeOf(ctx); c != nil; c = c.outer {
@@ -98,14 +103,18 @@ func (r removal) collectOrSend(ctx context.Context) error {
 			isCollected = isCollected || isAdded
 		}
 	}
-	if isCollected {
-		return nil
+	switch {
+	case !isCollected:
+		return r.send(guard.Context(ctx))
+	case r.engine.IsClient(): // it reads no entries, so it only checks its request
+		unsent, _ := withJoint(noWait)
+		return r.send(unsent)
 	}
-	return r.send(guard.Context(ctx))
+	return r.send(noWait)
 }
 
-// AfterCommit calls send, which invalidates entries of m, at the end of each scope of ctx, and again if that scope has
-// failed. Without a scope, it calls send now. keyBytes is the sum of [RetainedSize] for the keys that send retains.
+// AfterCommit calls send, which invalidates entries of m: now, at the end of each scope of ctx, and again if that scope
+// has failed. keyBytes is the sum of [RetainedSize] for the keys that send retains.
 //
 // A map with Authoritative ignores scopes. Nothing reloads its entries before the commit, its caller needs the error,
 // and a repeat would delete an entry's successor.
@@ -113,10 +122,10 @@ func (m *Map) AfterCommit(ctx context.Context, keyBytes int, send func(context.C
 	if m.Authoritative {
 		return send(guard.Context(ctx))
 	}
-	return removal{engine: m.Engine, m: m.Shared, send: send, keyBytes: keyBytes}.collectOrSend(ctx)
+	return removal{engine: m.Engine, m: m, send: send, keyBytes: keyBytes}.sendAndCollect(ctx)
 }
 
-// InvalidateAfterCommit is [Map.Invalidate] at the end of the scope of ctx. It may modify and retain the slice.
+// InvalidateAfterCommit is [Map.Invalidate], again at the end of the scope of ctx. It may modify and retain the slice.
 func (m *Map) InvalidateAfterCommit(ctx context.Context, keys []Key) error {
 	if !InScope(ctx) {
 		return m.Invalidate(guard.Context(ctx), keys)
@@ -131,27 +140,29 @@ func (m *Map) InvalidateAfterCommit(ctx context.Context, keys []Key) error {
 	})
 }
 
-// InvalidateAllAfterCommit is [Map.InvalidateAll] at the end of the scope of ctx.
+// InvalidateAllAfterCommit is [Map.InvalidateAll], again at the end of the scope of ctx.
 func (m *Map) InvalidateAllAfterCommit(ctx context.Context) error {
 	return m.AfterCommit(ctx, 0, m.InvalidateAll)
 }
 
-// InvalidateTagsAfterCommit is [Engine.InvalidateTags] at the end of the scope of ctx. It rejects invalid tags at once.
+// InvalidateTagsAfterCommit is [Engine.InvalidateTags], again at the end of the scope of ctx.
 func (s *Engine) InvalidateTagsAfterCommit(ctx context.Context, names []string) error {
 	if !InScope(ctx) {
 		_, err := s.InvalidateTags(guard.Context(ctx), names)
 		return err
 	}
-	if err := checkTagNames(names); err != nil {
+	if err := checkTagNames(names); err != nil { // or the scope would report them again
 		return errs.Wrap("invalidating tags", "", err)
 	}
 	own := make([]string, len(names))
+	keyBytes := 0
 	for i, name := range names {
 		own[i] = strings.Clone(name)
+		keyBytes += RetainedSize(name)
 	}
 	send := func(ctx context.Context) error {
 		_, err := s.InvalidateTags(ctx, own)
 		return err
 	}
-	return removal{engine: s, send: send}.collectOrSend(ctx)
+	return removal{engine: s, send: send, keyBytes: keyBytes}.sendAndCollect(ctx)
 }

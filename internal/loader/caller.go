@@ -57,14 +57,16 @@ func (c *functionContext) Err() error {
 }
 
 // Value implements [context.Context]. A refresh starts when its caller returns, so it can have no values. The other
-// loads of its map get none either, so that a function that needs them fails on its first use.
+// loads of its map get none either, so that a function that needs them fails on its first use. With
+// NonTransactional, a value could be a transaction, whose uncommitted rows the load would publish.
 func (c *functionContext) Value(key any) any {
 	f := c.fetch
 	if key == (scopeKey{f.group}) {
 		return &f.scope
 	}
 	v := f.ctx.Value(key)
-	if f.RefreshAfter != 0 && v != f.ctx { // package context finds f.ctx this way
+	hidesValues := f.RefreshAfter != 0 || f.NonTransactional
+	if hidesValues && v != f.ctx { // package context finds f.ctx this way
 		return nil
 	}
 	return v

@@ -20,8 +20,8 @@ func (l *loader) serve(ctx context.Context, keys []kv.Key, src source, opts kv.W
 	r := &request{loader: l, source: src, opts: opts, ctx: guard.Context(ctx), values: ctx, sink: values, outer: outer,
 		sequence: l.group.sequence.Load()}
 	switch {
-	case l.Engine.IsClient() || kv.InScope(ctx): // the function may read uncommitted rows
-		return r.loadUncached(ctx, outer.inner(l.Name, true), keys, values)
+	case l.Engine.IsClient() || l.mayUseTransaction(ctx):
+		return r.loadUncached(ctx, outer.inner(l.Name, l.skipsCacheIn(outer)), keys, values)
 	case l.skipsCacheIn(outer):
 		l.warnUncached(outer)
 		return r.loadUncached(ctx, outer.inner(l.Name, true), keys, values)

@@ -52,6 +52,9 @@ func (g *Group) scopeOf(ctx context.Context) *scope {
 	return s
 }
 
+// IsInLoad reports whether ctx belongs to a load function that is running.
+func (g *Group) IsInLoad(ctx context.Context) bool { return g.scopeOf(ctx) != nil }
+
 // openScopes counts the load functions that are running. It spares most hits the search of their context.
 type openScopes struct{ all, partitioned atomic.Int64 }
 
@@ -87,7 +90,12 @@ func (l *loader) skipsCacheIn(outer *scope) bool {
 
 // skipsCache is skipsCacheIn for the scope of ctx, and is also true within AroundCommit.
 func (l *loader) skipsCache(ctx context.Context) bool {
-	return kv.InScope(ctx) || (l.skippingScopes().Load() != 0 && l.skipsCacheIn(l.group.scopeOf(ctx)))
+	return l.mayUseTransaction(ctx) || (l.skippingScopes().Load() != 0 && l.skipsCacheIn(l.group.scopeOf(ctx)))
+}
+
+// mayUseTransaction reports whether a load with ctx may read uncommitted rows.
+func (l *loader) mayUseTransaction(ctx context.Context) bool {
+	return !l.NonTransactional && kv.InScope(ctx)
 }
 
 // loadUncached serves a call that skips the cache. It calls the load function directly, in scope s, because even a

@@ -29,6 +29,7 @@ type rowCache interface {
 type rowService struct {
 	*imdgotest.Cluster
 	t     *testing.T
+	kind  string
 	maps  []rowCache
 	cache *imdgo.Cache // of n1
 	rows  rowCache     // of n1
@@ -61,7 +62,7 @@ var rowKinds = []string{"replicated", "partitioned", "invalidation"}
 
 func runRowKind(t *testing.T, kind string, test func(*testing.T, *rowService)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &rowService{Cluster: imdgotest.NewCluster(t, 3), t: t}
+		s := &rowService{Cluster: imdgotest.NewCluster(t, 3), t: t, kind: kind}
 		for _, name := range threeNodes {
 			s.maps = append(s.maps, openRows(t, s.Node(name).Cache, kind, "rows", rowTags))
 		}
@@ -140,6 +141,8 @@ func TestInvalidationsInAScopeFollowItsCommit(t *testing.T) {
 		} {
 			ok(t, s.cache.AroundCommit(ctx, func(ctx context.Context) error {
 				ok(t, invalidate(ctx))
+				awaitStores()
+				s.want("k", old) // caches the old row again
 				awaitStores()
 				s.wantCached(old)
 				s.committed.Add(1)
@@ -224,6 +227,8 @@ func TestEachScopeAroundAnInvalidationSendsIt(t *testing.T) {
 				s.committed.Store(1)
 				return s.rows.Invalidate(ctx, "k")
 			}))
+			s.wantOn(context.Background(), s.rows, "k", 1)
+			awaitStores() // only the outermost call waits for the other instances
 			s.want("k", 1)
 			s.committed.Store(2)
 			return nil
@@ -289,10 +294,37 @@ func TestScopeOutlastsItsRequestByFiveSeconds(t *testing.T) {
 			hang(canceled), "6s context canceled",
 			hang(canceled), "0s starting a database write: imdgo: context canceled",
 			hang(within(t, time.Second)), "6s context deadline exceeded")
+		hangWithin := func(ctx context.Context) (string, error) {
+			ctx, cancel := context.WithTimeout(ctx, time.Second)
+			defer cancel()
+			return hang(ctx), nil
+		}
+		ok(t, cache.AroundCommit(ctx, func(ctx context.Context) error {
+			wantResults(t, result(hangWithin(ctx)), "1s context deadline exceeded<nil>")
+			return nil
+		}))
+		got, err := open[string, string](t, cache, "m").GetOrLoad(ctx, "k",
+			func(ctx context.Context, _ string) (string, error) { return hangWithin(ctx) })
+		wantResults(t, result(got, err), "1s context deadline exceeded<nil>")
 	})
 }
 
-func TestFailedScopeRepeatsKeysButNotTags(t *testing.T) {
+func TestFailedScopeRepeatsTagsUnlessASessionMayHaveThem(t *testing.T) {
+	runRows(t, func(t *testing.T, s *rowService) {
+		carts := open[string, int](t, s.cache, "carts", imdgo.NoEviction)
+		s.failWrite(func(ctx context.Context) error {
+			return errors.Join(s.cache.InvalidateTags(ctx, "row/k"), carts.InvalidateAll(ctx))
+		})
+		ok(t, carts.Set(ctx, "ada", 1))
+		s.want("k", 0)
+		s.committed.Store(1)
+		time.Sleep(61 * time.Second)
+		s.want("k", 1)
+		wantResults(t, readLatest(carts, "ada"), "1")
+	})
+}
+
+func TestFailedScopeSparesLaterSessions(t *testing.T) {
 	runRows(t, func(t *testing.T, s *rowService) {
 		sessions := open[string, int](t, s.cache, "sessions", imdgo.Authoritative(), rowTags)
 		ok(t, sessions.SetMany(ctx, map[string]int{"ada": 1, "bob": 1}))

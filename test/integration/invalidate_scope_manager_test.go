@@ -1,0 +1,194 @@
+package integration
+
+import (
+	"context"
+	"errors"
+	"math"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/inelpandzic/imdgo"
+	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
+)
+
+// These tests use AroundCommit as a transaction manager does: its calls nest, read, and run within load functions.
+
+func TestScopeMissesWhatItHasInvalidated(t *testing.T) {
+	runRows(t, func(t *testing.T, s *rowService) {
+		rows := s.rows.(*imdgo.Map[string, int])
+		for _, invalidate := range []func(context.Context) error{
+			func(ctx context.Context) error { return rows.Invalidate(ctx, "k") },
+			rows.InvalidateAll,
+			func(ctx context.Context) error { return s.cache.InvalidateTags(ctx, "row/k") },
+		} {
+			ok(t, rows.Set(ctx, "k", 1))
+			ok(t, s.cache.AroundCommit(ctx, func(ctx context.Context) error {
+				ok(t, invalidate(ctx))
+				wantResults(t, result(rows.Get("k")), "0 false")
+				_, err := rows.GetEntry(ctx, "k")
+				wantErr(t, err, imdgo.ErrNotFound)
+				return nil
+			}))
+		}
+	})
+}
+
+func TestLastingErrorOfAnInvalidationPrecedesTheCommit(t *testing.T) {
+	runRows(t, func(t *testing.T, s *rowService) {
+		newRelease := open[int, int](t, s.cache, "bookings")
+		ok(t, open[string, int](t, s.Node("n2").Cache, "bookings").Set(ctx, "b14", 1))
+		time.Sleep(time.Second)
+		wantErr(t, s.cache.AroundCommit(ctx, func(ctx context.Context) error {
+			err := newRelease.Invalidate(ctx, 14)
+			wantErr(t, err, imdgo.ErrMapMismatch)
+			return err
+		}), imdgo.ErrMapMismatch)
+	})
+}
+
+func TestOnlyTheOutermostScopeWaits(t *testing.T) {
+	runRows(t, func(t *testing.T, s *rowService) {
+		slowLinks(s.Cluster, 5*time.Millisecond)
+		start := time.Now()
+		ok(t, s.cache.AroundCommit(ctx, func(ctx context.Context) error {
+			for range 500 {
+				ok(t, s.cache.AroundCommit(ctx, func(ctx context.Context) error { return s.rows.Invalidate(ctx, "k") }))
+			}
+			wantResults(t, result(time.Since(start)), "0s")
+			awaitStores()
+			s.committed.Store(1)
+			return nil
+		}))
+		s.want("k", 1)
+	})
+}
+
+func TestInvalidationInAFailedNestedScopeCountsOnce(t *testing.T) {
+	runRows(t, func(t *testing.T, s *rowService) {
+		start := time.Now()
+		s.failWrite(func(ctx context.Context) error {
+			return s.cache.AroundCommit(ctx, func(ctx context.Context) error {
+				return errors.Join(s.rows.Invalidate(ctx, "a", "b"), s.rows.InvalidateAll(ctx),
+					s.cache.InvalidateTags(ctx, "row/k"))
+			})
+		})
+		time.Sleep(65 * time.Second)
+		total := 0.0
+		for _, series := range manage.Of(s.cache).History(start, time.Now(), time.Second) {
+			for _, p := range series.Points {
+				if series.Stat == "invalidations" {
+					total += p.Mean
+				}
+			}
+		}
+		wantResults(t, result(math.Round(total)), "4")
+	})
+}
+
+func TestCloseCancelsARefreshInAScope(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cache := imdgotest.NewCluster(t, 1).Leader().Cache
+		reports := open[string, int](t, cache, "reports", imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Second))
+		wantLoad(t, reports, "k", loadValue(1), 1)
+		time.Sleep(2 * time.Second)
+		wantLoad(t, reports, "k", func(ctx context.Context, _ string) (int, error) {
+			return 0, cache.AroundCommit(ctx, func(ctx context.Context) error {
+				<-ctx.Done()
+				return ctx.Err()
+			})
+		}, 1)
+		awaitStores()
+		ok(t, cache.Close())
+	})
+}
+
+func TestNonTransactionalMapIsCachedButSeesNoTransaction(t *testing.T) {
+	runRows(t, func(t *testing.T, s *rowService) {
+		for _, kind := range rowKinds {
+			m := openRows(t, s.cache, kind, kind, imdgo.NonTransactional())
+			before := s.queries.Load()
+			s.failWrite(func(ctx context.Context) error {
+				s.wantOn(withUncommitted(ctx, 7), m, "k", 0)
+				awaitStores()
+				s.wantOn(ctx, m, "k", 0)
+				return nil
+			})
+			wantResults(t, result(s.queries.Load()-before), "1")
+		}
+	})
+}
+
+// The load of a row needs a token, and that of the token needs a setting from the database.
+func TestNonTransactionalMapIsCachedBetweenTwoOthers(t *testing.T) {
+	runRows(t, func(t *testing.T, s *rowService) {
+		tokens := openRows(t, s.cache, "invalidation", "tokens", imdgo.NonTransactional())
+		issued := 0
+		issue := func(ctx context.Context, _ string) (int, error) {
+			issued++
+			return s.rows.GetOrLoad(ctx, "setting", s.load)
+		}
+		getToken := func(ctx context.Context, _ string) (int, error) { return tokens.GetOrLoad(ctx, "token", issue) }
+		s.failWrite(func(ctx context.Context) error {
+			for range 3 {
+				token, err := s.rows.GetOrLoad(withUncommitted(ctx, 7), "k", getToken)
+				wantResults(t, result(token, err, issued), "0 <nil> 1")
+			}
+			return nil
+		})
+		s.want("setting", 0)
+	})
+}
+
+func TestLateCommitOfAnImportLeavesNoRowStale(t *testing.T) {
+	testtier.Long(t)
+	runRows(t, func(t *testing.T, s *rowService) {
+		const importRows = 60_000
+		last := strconv.Itoa(importRows - 1)
+		s.failWrite(func(ctx context.Context) error {
+			for id := range importRows {
+				ok(t, s.rows.Invalidate(ctx, strconv.Itoa(id)))
+			}
+			return nil
+		})
+		s.failWrite(func(ctx context.Context) error { return s.rows.Invalidate(ctx, "k") })
+		s.want(last, 0)
+		s.want("k", 0)
+		s.committed.Store(1)
+		time.Sleep(62 * time.Second)
+		s.want(last, 1)
+		s.want("k", 1)
+	})
+}
+
+func TestScopeOfAClientCombinesItsInvalidations(t *testing.T) {
+	t.Parallel()
+	runRowKinds(t, func(t *testing.T, s *rowService) {
+		client := newClient(t, s.Cluster)
+		rows := openRows(t, client, s.kind, "rows", rowTags)
+		for _, name := range threeNodes {
+			s.Delay("job", name, time.Millisecond)
+		}
+		for i, invalidate := range []func(context.Context, string) error{
+			func(ctx context.Context, key string) error { return rows.Invalidate(ctx, key) },
+			func(ctx context.Context, key string) error { return client.InvalidateTags(ctx, "row/"+key) },
+		} {
+			wantFasterThan(t, 200*time.Millisecond, func() {
+				ok(t, client.AroundCommit(ctx, func(ctx context.Context) error {
+					for _, key := range append(manyKeys("other", 2000), "k") {
+						ok(t, invalidate(ctx, key))
+					}
+					s.committed.Add(1)
+					return nil
+				}))
+			})
+			awaitStores() // nothing waits for the replicas of a partition
+			s.want("k", i+1)
+			awaitStores()
+		}
+	})
+}
