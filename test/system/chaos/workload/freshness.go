@@ -387,7 +387,7 @@ func (w *freshness) Check(run *Run, calls []*Event) *Violation {
 	if v := checkUncommittedRows(calls); v != nil {
 		return v
 	}
-	calls = withoutScopes(calls)
+	calls = withoutScopes(run, calls)
 	p := probesOf(calls)
 	return cmp.Or(checkHealthyReads(run, calls, p), checkMinute(run, calls, p))
 }
