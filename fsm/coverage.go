@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -25,6 +26,9 @@ const StalenessBound = time.Minute
 
 // boundMargin keeps the bound strict, although times are rounded and the clocks of the nodes differ slightly.
 const boundMargin = time.Second
+
+// maxBound keeps the sum of a time and a bound from overflowing.
+const maxBound = time.Duration(command.MaxTime) / 2
 
 // GracePeriod returns how long a check-in may be overdue before any entry is in doubt. It outlasts the interval between
 // check-ins together with a brief network partition, an election and a reconnection.
@@ -61,6 +65,21 @@ type Gap struct {
 	Loss    command.Loss
 }
 
+// routinePrefix starts the member of a [RoutineProcess]. No node ID contains a space.
+const routinePrefix = "end of "
+
+// RoutineProcess returns the process that a ReportLoss names for a routine gap: nothing was lost, but subject, such as
+// a release, has ended at the given time. Protocol version 1 has neither a [command.Loss] for that, nor a field for the
+// time. So the process carries both, and only readers interpret it.
+func RoutineProcess(subject string, end int64) command.Process {
+	return command.Process{Member: routinePrefix + subject, Origin: uint64(end)}
+}
+
+// Routine returns the subject of a gap that names a [RoutineProcess], or false for any other gap.
+func (g *Gap) Routine() (subject string, ok bool) {
+	return strings.CutPrefix(g.Process.Member, routinePrefix)
+}
+
 // CheckInOf returns the check-in of the process with the given origin.
 func (c *Coverage) CheckInOf(origin uint64) (CheckIn, bool) {
 	i := slices.IndexFunc(c.CheckIns, func(in CheckIn) bool { return in.Origin == origin })
@@ -78,11 +97,12 @@ func (c *Coverage) IsCheckedIn(member string) bool {
 // Covered returns the time before which no invalidation of an entry that was stored at the given time is missing.
 func (c *Coverage) Covered(stored int64) int64 {
 	covered := c.Through
-	for _, g := range slices.Backward(c.Gaps) {
-		if g.End < stored {
-			break
-		}
+	for i := len(c.Gaps) - 1; i >= 0 && stored <= c.Gaps[i].End; i-- {
+		g := &c.Gaps[i]
 		covered = min(covered, g.Start)
+		if _, isRoutine := g.Routine(); isRoutine {
+			covered = min(covered, int64(g.Process.Origin))
+		}
 	}
 	return covered
 }
@@ -110,9 +130,14 @@ func (c *Coverage) gapVersion() uint64 {
 // of the later of the two. With the default bound, the keys become due evenly from 20 to 59 s after covered, to protect
 // the source. Each becomes due at the same time on all nodes, so that one reload serves them all.
 func DoubtFrom(key string, stored, covered int64, bound time.Duration) int64 {
-	bound = min(bound, time.Duration(command.MaxTime)/2) // the sums must not overflow
+	bound = min(bound, maxBound)
 	earliest := int64(GracePeriod(bound))
 	latest := int64(bound - boundMargin)
 	offset := int64(xxhash.Sum64String(key) % uint64(latest-earliest))
-	return max(stored+latest, covered+earliest+offset, 1)
+	return max(TrustedUntil(stored, bound), covered+earliest+offset, 1)
+}
+
+// TrustedUntil returns the time before which an entry is too young to be in doubt, whatever its key and its coverage.
+func TrustedUntil(stored int64, bound time.Duration) int64 {
+	return stored + int64(min(bound, maxBound)-boundMargin)
 }

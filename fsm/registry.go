@@ -109,6 +109,14 @@ func (reg *Registry) OptionsAt(id MapID) (options command.OptionSet, index uint6
 	return reg.state.registrations[id].Declared, reg.state.index
 }
 
+// TTLChangedAt returns the cluster time at which the TTL of an existing map last changed, or 0 if none has since the
+// last installed snapshot.
+func (reg *Registry) TTLChangedAt() int64 {
+	reg.stateMu.Lock()
+	defer reg.stateMu.Unlock()
+	return reg.state.ttlChangedAt
+}
+
 func idOf(op *command.Op) MapID { return MapID{string(op.Map), op.Type} }
 
 // stateOf returns the state of a map, or nil if it does not exist with that type.
@@ -128,7 +136,13 @@ func (reg *Registry) store(id MapID, r Registration) {
 	r.HadOptions = r.HadOptions || !r.Declared.IsEmpty()
 	s := reg.stateOf(id)
 	if s != nil {
+		// A partitioned map exists here before its first registration, which changes the TTL of no entry.
+		_, wasRegistered := reg.state.registrations[id]
+		previous := s.ttl
 		s.setOptions(r)
+		if s.ttl != previous && (wasRegistered || s.entries.Len() > 0) {
+			reg.state.ttlChangedAt = reg.state.clock
+		}
 	}
 	inUse := len(r.Registrants) > 0 || r.revision != (command.Revision{})
 	reg.update(func() {
