@@ -27,6 +27,7 @@ func (s *Engine) startCheckIns() {
 		_ = s.checkIns.CheckIn(s.closing) // Run retries it
 	}
 	s.Go(func() { s.checkIns.Run(s.reloads.Report) })
+	s.startWatchingReleases()
 }
 
 // CheckIn checks in without waiting for the next tick, if that is due and the node reaches a leader.

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -53,6 +54,7 @@ type process struct {
 	addr    string
 	name    string              // optional alias of addr
 	secret  string              // the value of IMDGO_SECRET
+	program string              // the path of its executable, if that is not the test's
 	child   *subprocess.Process // the latest; nil until the first start
 	log     subprocess.Output
 }
@@ -154,6 +156,7 @@ func (p *process) spawn(start func(*exec.Cmd) error) {
 	t := p.cluster.t
 	t.Helper()
 	cmd := subprocess.Command([]string{nodeEnv + "=1", "GORACE=atexit_sleep_ms=0", "IMDGO_SECRET=" + p.secret})
+	cmd.Path = cmp.Or(p.program, cmd.Path)
 	cmd.Stderr = &p.log
 	child, err := subprocess.StartWith(cmd, start)
 	if err != nil {

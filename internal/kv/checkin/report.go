@@ -1,6 +1,7 @@
 package checkin
 
 import (
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/kv/release"
 )
 
 // stallTicks is the number of consecutive ticks for which a check-in must be overdue before that is logged. After an
@@ -40,7 +42,8 @@ var explanations = map[command.Loss]struct{ cause, remedy string }{
 		"see that member's events outside_cluster and invalidations_dropped"},
 }
 
-// Gaps returns the number of gaps that the reporter has seen. It may be called concurrently with Report.
+// Gaps returns the number of gaps that the reporter has seen, except routine ones. It may be called concurrently with
+// Report.
 func (r *Reporter) Gaps() uint64 { return r.gaps.Load() }
 
 // Report logs each cause of new gaps, and each check-in that has stalled, once. Call it about once a second.
@@ -63,6 +66,10 @@ func (r *Reporter) reportGaps(gaps []fsm.Gap, now int64) {
 			continue
 		}
 		r.gapVersion = g.Version
+		if subject, isRoutine := g.Routine(); isRoutine {
+			r.logRoutine(subject)
+			continue
+		}
 		r.gaps.Add(1)
 		if g.Loss == command.ClusterChanged {
 			change = &g
@@ -73,6 +80,16 @@ func (r *Reporter) reportGaps(gaps []fsm.Gap, now int64) {
 	if change != nil && time.Since(r.lastLogged) > changeWindow { // it adds nothing to the crash that caused it
 		r.logGap(*change)
 	}
+}
+
+func (r *Reporter) logRoutine(subject string) {
+	name, isRelease := strings.CutPrefix(subject, release.SubjectPrefix)
+	if isRelease {
+		r.Log.Info("a release has ended, so GetOrLoad reloads each older entry once",
+			"event", "release_ended", "release", name)
+		return
+	}
+	r.Log.Info("the TTL of a map has changed, so GetOrLoad reloads each older entry once", "event", "ttl_changed")
 }
 
 func (r *Reporter) logGap(g fsm.Gap) {
