@@ -29,6 +29,8 @@ type Engine struct {
 	LogLimiter loglimit.Limiter
 	Counters   CounterSet
 	Observer   Observer // must be set before the first call of Shared.Observe or InvalidateTags
+	// IsNested reports whether a call is made by a load function. It must be set before any Typed.GetForLoad.
+	IsNested func(context.Context) bool
 
 	updates  updates
 	renewals renewals

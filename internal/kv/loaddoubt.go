@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"context"
 	"time"
 
 	"github.com/inelpandzic/imdgo/fsm"
@@ -21,6 +22,9 @@ const partitionGapMargin = int64(time.Second)
 // BirthTime returns the time at which an entry was stored.
 func (s *Engine) BirthTime(b store.Birth) int64 { return b.PastTime(s.node.CoarseTime()) }
 
+// Age returns the time since an entry was stored.
+func (s *Engine) Age(b store.Birth) time.Duration { return max(-s.node.Remaining(s.BirthTime(b)), 0) }
+
 // mayNeedReload is a cheap test for an entry of a replicated map. If it is false, so are [Map.InDoubt] and
 // [Shard.PrecedesGap], and this node has not loaded a newer value than the entry's. Every hit of GetOrLoad runs it, and
 // most make no further call.
@@ -35,6 +39,23 @@ func (r *reader) mayNeedReload(e *store.Entry, v *store.Value) bool {
 		return true
 	}
 	return !r.node.IsFarOff(overdueAt) && r.node.Expired(overdueAt)
+}
+
+// isTrusted reports whether a GetOrLoad with the given context may return an entry although it may need a reload. A nil
+// context counts as nested.
+//
+// Suppose that a service with MaxStaleness of a day is deployed daily. Most of its entries then precede a gap, but are
+// not due for hours. Their hits end here, instead of being looked up again by the loader.
+func (r *reader) isTrusted(ctx context.Context, key string, found store.Found) bool {
+	if ctx == nil || found.Entry.Validation() == store.Superseded {
+		return false
+	}
+	stored := r.m.Engine.BirthTime(found.Value.Birth())
+	isYoung := r.node.IsFarOff(fsm.TrustedUntil(stored, r.m.stalenessBound()))
+	if !isYoung && r.m.InDoubt(r.m.local, key, stored) {
+		return false
+	}
+	return !r.m.Engine.IsNested(ctx)
 }
 
 // InDoubt reports whether GetOrLoad must reload a value of shard s that was stored at the given time.
@@ -56,8 +77,10 @@ func (m *Map) doubtFrom(s *Shard, key string, stored int64) int64 {
 	if b, ok := s.backend.(*partitionBackend); ok {
 		covered = min(covered, b.watermark.Through())
 	}
-	return fsm.DoubtFrom(key, stored, covered, max(fsm.StalenessBound, m.guarantee.Staleness))
+	return fsm.DoubtFrom(key, stored, covered, m.stalenessBound())
 }
+
+func (m *Map) stalenessBound() time.Duration { return max(fsm.StalenessBound, m.guarantee.Staleness) }
 
 // PrecedesGap reports whether a value was stored by the end of a gap. It will then be in doubt, if it is not already.
 func (s *Shard) PrecedesGap(stored int64) bool {

@@ -19,7 +19,15 @@ import (
 //
 // This is the hot path. For an entry in the read table, it allocates nothing unless it must decode or copy the value,
 // and takes no lock, except for a map's first read after a [tally] has been summed.
-func (t *Typed[K, V]) Get(key K, v *V, meta *Meta) (hit bool) {
+func (t *Typed[K, V]) Get(key K, v *V, meta *Meta) bool { return t.get(key, v, meta, nil) }
+
+// GetForLoad is the [Typed.Get] of a GetOrLoad with the given context. It has more hits after a gap, because it can
+// tell that the call is not nested.
+func (t *Typed[K, V]) GetForLoad(ctx context.Context, key K, v *V) bool {
+	return t.get(key, v, nil, ctx)
+}
+
+func (t *Typed[K, V]) get(key K, v *V, meta *Meta, loadCtx context.Context) (hit bool) {
 	r := &t.reader
 	if meta != nil {
 		r = &t.entryReader
@@ -67,7 +75,7 @@ func (t *Typed[K, V]) Get(key K, v *V, meta *Meta) (hit bool) {
 			return t.getWriteBack(r, hadWriteBacks, k, v)
 		}
 	}
-	if (r.missesDoubtful && r.mayNeedReload(found.Entry, found.Value)) ||
+	if (r.missesDoubtful && r.mayNeedReload(found.Entry, found.Value) && !r.isTrusted(loadCtx, k, found)) ||
 		(r.missesAging && r.m.Refresh.mayBeDue(found.Value)) {
 		if r.format.CanRead(found.Value.Format()) { // the next step counts a foreign entry
 			return false
