@@ -33,6 +33,7 @@ const (
 	Commits                             // a workload is a [workload.Committer]
 	LongOutages                         // the workloads are cheap enough to run for minutes
 	Watchers                            // the only workload checks Watch
+	Deploys                             // SetRelease
 )
 
 // DeadTimeout is the clusters' dead member timeout. It is short, so that many runs exercise it.
@@ -59,6 +60,8 @@ type Cluster interface {
 	Leave(node string) error
 	// Start starts a node that has been killed or stopped, or a new one.
 	Start(node string)
+	// SetRelease sets the release of the processes that start from now on. The first is 0.
+	SetRelease(number int)
 	// Address returns the address of a node.
 	Address(node string) string
 	// Skew sets the offset of a node's wall clock, and Drift sets its clock rate.
@@ -176,6 +179,9 @@ type Unsupported struct{}
 
 // Jump implements [Cluster].
 func (Unsupported) Jump(string, time.Duration) {}
+
+// SetRelease implements [Cluster].
+func (Unsupported) SetRelease(int) {}
 
 // Bandwidth implements [Cluster].
 func (Unsupported) Bandwidth() int { return 0 }

@@ -55,6 +55,7 @@ type Injector struct {
 	bursts             int             // the number of bursts of misses in this run
 	backlogEnd         time.Time       // see AwaitBacklog
 	hadLaggingTransfer bool            // transferToLaggingVoter has run
+	release            int             // the release that the nodes run between deploys
 	userSelected       bool            // the user selected the faults; see Only
 	failure            string          // the first violation that a fault observed; empty if none
 }
@@ -73,7 +74,8 @@ func New(c Cluster, run *workload.Run, r *rand.Rand, meanDuration time.Duration,
 	}
 	var available []fault
 	for _, f := range all {
-		if c.Can(f.needs &^ extra) {
+		isTooEarly := f.needs&Deploys != 0 && run.Seed < firstDeploy
+		if c.Can(f.needs&^extra) && !isTooEarly {
 			available = append(available, f)
 		}
 	}

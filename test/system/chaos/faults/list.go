@@ -38,6 +38,8 @@ var effects = map[string]workload.Effect{
 	"leadership transferred":                      workload.Restart,
 	"node left":                                   workload.Restart,
 	"node joined":                                 workload.Restart,
+	"release deployed":                            workload.Restart,
+	"canary deployed and rolled back":             workload.Restart,
 
 	"all memory lost":        workload.MajorityLoss,
 	"all nodes but one lost": workload.MajorityLoss,
@@ -246,4 +248,6 @@ var all = []fault{
 	{"outage that watchers must notice", Watchers | Network, (*Injector).isolateWatchers},
 	{"burst of misses", LimitedLinks, (*Injector).burstOfMisses},
 	{"failpoint", 0, (*Injector).fireFailpoint},
+	{"release deployed", Deploys | LongOutages, (*Injector).deploy},
+	{"canary deployed and rolled back", Deploys | LongOutages, (*Injector).deployCanary},
 }

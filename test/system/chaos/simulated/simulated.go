@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -48,6 +49,7 @@ type Cluster struct {
 	closing   sync.WaitGroup // killed processes that are still closing
 
 	mu          sync.Mutex // guards the fields below
+	release     int        // of the next process
 	running     map[string]*process
 	started     map[string]int       // the number of processes started, by node
 	clocks      map[any]string       // node names by clock, because a failpoint identifies its node by the clock
@@ -116,7 +118,7 @@ func (c *Cluster) Start(node string) {
 	c.network.Revive(node)
 	c.network.LimitBandwidth(node, c.cfg.Bandwidth, c.cfg.Bandwidth)
 	opts = append(opts, imdgo.WithNetwork(c.network.Node(node)))
-	cache, err := imdgo.New(opts...)
+	cache, err := c.newCache(opts)
 	if err != nil {
 		panic(fmt.Sprintf("starting %s: %v", node, err)) // the crash is reported as a violation
 	}
@@ -128,6 +130,24 @@ func (c *Cluster) Start(node string) {
 	caller.Release = c.cfg.Release()
 	caller.ClientOptions = opts
 	c.running[node] = &process{number: c.started[node], cache: cache, caller: caller}
+}
+
+// newCache starts a cache of the current release. All processes share one executable.
+func (c *Cluster) newCache(opts []imdgo.Option) (*imdgo.Cache, error) {
+	c.mu.Lock()
+	err := os.Setenv("IMDGO_RELEASE", fmt.Sprint(c.release))
+	c.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	return imdgo.New(opts...)
+}
+
+// SetRelease implements [faults.Cluster].
+func (c *Cluster) SetRelease(number int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.release = number
 }
 
 // Address implements [faults.Cluster].
@@ -176,7 +196,7 @@ func (c *Cluster) Names() []string { return slices.Clone(c.names) }
 
 // Can implements [faults.Cluster].
 func (c *Cluster) Can(caps faults.Capability) bool {
-	supported := faults.Network | faults.Clocks
+	supported := faults.Network | faults.Clocks | faults.Deploys
 	if c.cfg.Dir != "" {
 		supported |= faults.Durable
 	}

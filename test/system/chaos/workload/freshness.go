@@ -22,6 +22,8 @@ import (
 // A third of the changes are made in client mode, which only the first check covers; see clientmode.go. Some runs
 // use invalidation maps; see invalidationmaps.go. Some make changes inside AroundCommit; see scopes.go.
 //
+// The second check also covers deploys, in which the last process of a release changes rows that it never invalidates.
+//
 // The workload tolerates the loss of all entries, and a split brain.
 type freshness struct {
 	mu        sync.Mutex // guards the fields below
