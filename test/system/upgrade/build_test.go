@@ -35,6 +35,7 @@ type release struct {
 	program func() (path string, err error)
 	flags   []string
 	secret  string // the value of IMDGO_SECRET
+	label   string // the value of IMDGO_RELEASE
 }
 
 // with returns r with additional flags of the node.

@@ -115,7 +115,7 @@ func (c *cluster) start(r release, nodes ...*node) {
 	for _, n := range nodes {
 		fmt.Fprintf(&c.log, "--- %s starts with the release %s %s\n", n.addr, r.name, r.flags)
 		cmd := exec.Command(program, r.with("-members", strings.Join(members, ","), "-dir", n.dir).flags...)
-		cmd.Env = append(cmd.Environ(), "IMDGO_SECRET="+r.secret)
+		cmd.Env = append(cmd.Environ(), "IMDGO_SECRET="+r.secret, "IMDGO_RELEASE="+r.label)
 		cmd.Stderr = &c.log
 		p, err := subprocess.StartWith(cmd, c.starter(n)) // the node exits when its input closes
 		must(c.t, err)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 )
 
 // baseline returns the releases that .ci/baseline names, oldest first. Each is built only once.
@@ -61,6 +62,38 @@ func TestEarlierReleases(t *testing.T) {
 				c.load()
 				c.rollTo(secured(older), c.run)
 				c.rollTo(secured(released), c.rollBack)
+			})
+		})
+	}
+}
+
+// A canary ends while a member of an earlier release runs, which must apply its gap and the record of releases. The
+// cluster is then rolled back, so that release also reads both from a snapshot or from its disk.
+func TestEarlierReleaseAppliesEndOfCanary(t *testing.T) {
+	t.Parallel()
+	canary := older
+	canary.label = "canary"
+	for _, released := range earlierReleases(t) {
+		t.Run(released.name, func(t *testing.T) {
+			withAndWithoutDataDirs(t, func(t *testing.T, onDisk bool) {
+				c := newCluster(t, 3, onDisk)
+				c.start(released, c.nodes[0])
+				c.start(canary, c.nodes[1])
+				c.run(older, c.nodes[2])
+				must(t, c.nodes[1].call("Ready", waitTimeout))
+				c.eventually(func() error { return c.nodes[2].call("Lead", true) })
+				c.fill(c.nodes[2], 20)
+				time.Sleep(3 * time.Second) // a release that runs for less may go unnoticed
+				c.replace(older, c.nodes[1])
+				c.eventually(func() error {
+					if !strings.Contains(c.log.String(), "event=release_ended") {
+						return errors.New("no node has logged release_ended")
+					}
+					return nil
+				})
+				c.check(c.nodes[0])
+				c.load()
+				c.rollTo(released, c.rollBack)
 			})
 		})
 	}
