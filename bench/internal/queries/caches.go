@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -26,6 +27,7 @@ type instance struct {
 	expire func(ctx context.Context, key string, ttl time.Duration) error
 	close  func() error
 	crash  func() // stops the cache without a word to the other instances
+	query  loader // of the instance's release
 }
 
 // deployment opens the caches of a workload.
@@ -53,17 +55,21 @@ func (d deployment) independentCaches() int {
 }
 
 // open opens the cache of instance i, and waits until it is ready.
-func (d deployment) open(ctx context.Context, i int) (*instance, error) {
+func (d deployment) open(ctx context.Context, i int, r Release) (*instance, error) {
 	switch d.workload.Cache {
 	case "imdgo":
-		return d.openImdgo(ctx, d.members[i])
+		return d.openImdgo(ctx, d.members[i], r)
 	case "otter":
 		return d.openOtter()
 	}
 	return nil, fmt.Errorf("unknown cache %q", d.workload.Cache)
 }
 
-func (d deployment) openImdgo(ctx context.Context, name string) (*instance, error) {
+func (d deployment) openImdgo(ctx context.Context, name string, r Release) (*instance, error) {
+	// All instances share one executable. Those that start concurrently run the same release.
+	if err := os.Setenv("IMDGO_RELEASE", fmt.Sprint(r.Number)); err != nil {
+		return nil, err
+	}
 	d.network.Revive(name)
 	opts := []imdgo.Option{imdgo.WithMembers(d.members...), imdgo.WithBindAddr(name),
 		imdgo.WithNetwork(d.network.Node(name)), imdgo.WithInsecure(), imdgo.WithMemoryBytes(d.workload.Memory),

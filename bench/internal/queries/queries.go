@@ -34,13 +34,20 @@ type Workload struct {
 	ValueSize int
 	Memory    int64 // budget of each instance, in bytes
 	TTL       time.Duration
-	Rate      int    // requests per second to the service as a whole
-	Preload   bool   // every instance reads every key before the first request
-	Aged      bool   // the preloaded entries expire at random times within the TTL, as in a long-running service
-	Warmup    int    // unmeasured requests that are sent first; with otter, multiplied by Instances
-	Requests  int    // measured requests
-	Stops     []Stop // in chronological order
-	DataDir   string // if set, the parent of imdgo's data directories
+	Rate      int     // requests per second to the service as a whole
+	Preload   bool    // every instance reads every key before the first request
+	Aged      bool    // the preloaded entries expire at random times within the TTL, as in a long-running service
+	Warmup    int     // unmeasured requests that are sent first; with otter, multiplied by Instances
+	Requests  int     // measured requests
+	Stops     []Stop  // in chronological order
+	DataDir   string  // if set, the parent of imdgo's data directories
+	Release   Release // of all instances at first
+}
+
+// A Release is a version of the service.
+type Release struct {
+	Number   int
+	IsFaulty bool // its query returns wrong values
 }
 
 // A Stop takes an instance out of service during the measurement. At least one instance must remain.
@@ -49,6 +56,7 @@ type Stop struct {
 	At       time.Duration // since the first measured request
 	Down     time.Duration // until the instance starts again, at the same address; may exceed the measurement
 	Crash    bool          // the process exits without closing its cache
+	Release  Release       // with which the instance starts again
 }
 
 // Rollout returns the stops that restart n instances, one per interval.
@@ -60,19 +68,31 @@ func Rollout(n int, interval time.Duration, crash bool) []Stop {
 	return stops
 }
 
-// A Result holds the number of database queries in each second of the measurement.
-type Result []int
+// Deploy returns the stops that replace n instances with a release, one per interval.
+func Deploy(n int, interval time.Duration, r Release) []Stop {
+	stops := Rollout(n, interval, false)
+	for i := range stops {
+		stops[i].Release = r
+	}
+	return stops
+}
+
+// A Result describes a measurement.
+type Result struct {
+	Queries    []int // the number of database queries in each second
+	WrongReads int   // the requests that got a value of a faulty release
+}
 
 // Total returns the number of all queries.
 func (r Result) Total() (total int) {
-	for _, n := range r {
+	for _, n := range r.Queries {
 		total += n
 	}
 	return total
 }
 
 // Peak returns the highest number of queries in one second.
-func (r Result) Peak() int { return slices.Max(r) }
+func (r Result) Peak() int { return slices.Max(r.Queries) }
 
 // Measure runs w in virtual time.
 func Measure(t *testing.T, w Workload) (r Result, err error) {
@@ -85,18 +105,18 @@ func measure(ctx context.Context, w Workload) (r Result, err error) {
 	defer func() { err = errors.Join(err, s.close()) }()
 	var starting errgroup.Group
 	for i := range w.Instances {
-		starting.Go(func() error { return s.start(ctx, i) })
+		starting.Go(func() error { return s.start(ctx, i, w.Release) })
 	}
 	if err := starting.Wait(); err != nil {
-		return nil, err
+		return r, err
 	}
 	if w.Preload {
 		if err := s.preload(ctx); err != nil {
-			return nil, err
+			return r, err
 		}
 	}
 	if _, err := s.serve(ctx, w.Warmup*s.independentCaches(), nil); err != nil {
-		return nil, err
+		return r, err
 	}
 	return s.serve(ctx, w.Requests, w.Stops)
 }
@@ -109,6 +129,7 @@ type service struct {
 	nextKey func() int                 // draws the index of the next key to request
 	routing *rand.Rand                 // picks the instance for each request
 	queries atomic.Int64               // number of database queries that no Result holds yet
+	wrong   int                        // number of wrong reads that no Result holds yet
 }
 
 func newService(w Workload) *service {
@@ -122,11 +143,12 @@ func newService(w Workload) *service {
 }
 
 // start starts instance i, and routes requests to it once it is ready.
-func (s *service) start(ctx context.Context, i int) error {
-	in, err := s.open(ctx, i)
+func (s *service) start(ctx context.Context, i int, r Release) error {
+	in, err := s.open(ctx, i, r)
 	if err != nil {
 		return fmt.Errorf("starting instance %d: %w", i, err)
 	}
+	in.query = s.queryOf(r)
 	s.ready[i].Store(in)
 	return nil
 }
@@ -140,18 +162,31 @@ func (s *service) close() (err error) {
 	return errors.Join(err, s.network.Close())
 }
 
-// query simulates a database query. It takes no time, so no cache gains from coalescing concurrent misses.
-func (s *service) query(_ context.Context, key string) (string, error) {
-	s.queries.Add(1)
-	return key + strings.Repeat(".", s.ValueSize-len(key)), nil
+// A value is its key, followed by one of these.
+const rightPadding, wrongPadding = ".", "x"
+
+// queryOf returns the database query of a release. It takes no time, so no cache gains from coalescing concurrent
+// misses.
+func (s *service) queryOf(r Release) loader {
+	padding := rightPadding
+	if r.IsFaulty {
+		padding = wrongPadding
+	}
+	return func(_ context.Context, key string) (string, error) {
+		s.queries.Add(1)
+		return key + strings.Repeat(padding, s.ValueSize-len(key)), nil
+	}
 }
 
 // request reads a key on an instance, and checks the value.
 func (s *service) request(ctx context.Context, in *instance, index int) error {
 	key := load.Key(uint64(index))
-	value, err := in.get(ctx, key, s.query)
+	value, err := in.get(ctx, key, in.query)
 	if err == nil && !strings.HasPrefix(value, key) {
 		return fmt.Errorf("key %s: got the wrong value %.20q", key, value)
+	}
+	if strings.HasSuffix(value, wrongPadding) {
+		s.wrong++
 	}
 	return err
 }
@@ -193,8 +228,9 @@ func (s *service) serve(ctx context.Context, n int, stops []Stop) (r Result, err
 	length := time.Duration(n) * interval
 	var restarts errgroup.Group
 	defer func() { err = errors.Join(err, restarts.Wait()) }()
-	r = make(Result, (length+time.Second-1)/time.Second)
+	r.Queries = make([]int, (length+time.Second-1)/time.Second)
 	s.queries.Store(0)
+	s.wrong = 0
 	start := time.Now()
 	for at := time.Duration(0); at < length; at += interval {
 		time.Sleep(time.Until(start.Add(at)))
@@ -203,15 +239,16 @@ func (s *service) serve(ctx context.Context, n int, stops []Stop) (r Result, err
 			stops = stops[1:]
 			old := s.ready[stop.Instance].Swap(nil)
 			if old == nil {
-				return nil, fmt.Errorf("instance %d is not ready at its stop after %v", stop.Instance, stop.At)
+				return r, fmt.Errorf("instance %d is not ready at its stop after %v", stop.Instance, stop.At)
 			}
 			restarts.Go(func() error { return s.restart(ctx, old, stop, length) })
 		}
 		if err := s.request(ctx, s.pick(), s.nextKey()); err != nil {
-			return nil, err
+			return r, err
 		}
-		r[at/time.Second] += int(s.queries.Swap(0))
+		r.Queries[at/time.Second] += int(s.queries.Swap(0))
 	}
+	r.WrongReads = s.wrong
 	return r, nil
 }
 
@@ -235,5 +272,5 @@ func (s *service) restart(ctx context.Context, old *instance, stop Stop, length 
 		return nil
 	}
 	time.Sleep(time.Until(returns))
-	return s.start(ctx, stop.Instance)
+	return s.start(ctx, stop.Instance, stop.Release)
 }

@@ -42,6 +42,7 @@ func TestPriceOfIncidents(t *testing.T) {
 	}{
 		{"undisturbed", "imdgo", nil, 0, 0, 0},
 		{"rollout", "imdgo", Rollout(3, 10*time.Second, false), 0, 0, 0},
+		{"deploy", "imdgo", Deploy(3, 10*time.Second, Release{Number: 1}), 1, 1, keys / 8},
 		{"crash", "imdgo", []Stop{{Down: time.Second, Crash: true}}, 1, 1, keys / 8},
 		{"death", "imdgo", []Stop{{Down: time.Hour, Crash: true}}, 1, 2, keys / 8},
 		{"crash", "otter", []Stop{{Down: time.Second, Crash: true}}, 1, 1, keys},
@@ -60,6 +61,20 @@ func TestPriceOfIncidents(t *testing.T) {
 				t.Errorf("%d queries in one second, want at most %d", got.Peak(), c.maxPeak)
 			}
 		})
+	}
+}
+
+// The first release is faulty, and its last instance stops after 20 s.
+func TestWrongReadsEndAfterDeploy(t *testing.T) {
+	const rate = 50
+	for cache, seconds := range map[string]struct{ min, max int }{"imdgo": {40, 80}, "otter": {8, 12}} {
+		got, err := Measure(t, Workload{Cache: cache, Instances: 3, Keys: 100, ValueSize: 100, Memory: 32 << 20,
+			TTL: 1000 * time.Hour, Rate: rate, Preload: true, Aged: true, Requests: rate * 120,
+			Release: Release{IsFaulty: true}, Stops: Deploy(3, 10*time.Second, Release{Number: 1})})
+		if err != nil || got.WrongReads < seconds.min*rate || got.WrongReads > seconds.max*rate {
+			t.Errorf("%s: %d wrong reads, %v; want those of %d to %d s", cache, got.WrongReads, err, seconds.min,
+				seconds.max)
+		}
 	}
 }
 

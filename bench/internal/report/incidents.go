@@ -6,8 +6,10 @@ const Undisturbed = "incident/none"
 // IncidentLabels describes each case that counts the database queries after instances stop.
 var IncidentLabels = map[string]string{
 	Undisturbed:         "None",
-	"incident/rollout":  "A rollout with `Close`",
-	"incident/unclosed": "A rollout without `Close`",
+	"incident/rollout":  "A restart with `Close`",
+	"incident/unclosed": "A restart without `Close`",
+	"incident/deploy":   "A deploy that fixes a query",
+	"incident/canary":   "A faulty canary, and its rollback",
 	"incident/crash":    "A crash",
 	"incident/loop":     "A pod in a crash loop",
 	"incident/dead":     "A dead member",
@@ -19,12 +21,13 @@ func (r *Report) incidentTable() table {
 		title: "Database queries after an incident",
 		caption: "Five instances serve 200 requests per second for 20 minutes: 240,000 reads of 2,000 keys " +
 			"(Zipf 0.9), with a TTL of an hour. Extra queries are those beyond the same cache's without an incident.",
-		header: []string{"incident", "", "queries", "extra", "peak per second"},
+		header: []string{"incident", "", "queries", "extra", "peak per second", "wrong reads"},
 	}
 	for _, name := range r.cases("incident/") {
 		for _, cache := range r.systems(name) {
 			t.rows = append(t.rows, []string{IncidentLabels[name], cache, r.formatMedian(name, cache, TotalQueries),
-				r.formatExtraQueries(name, cache), r.formatMedian(name, cache, PeakQueries)})
+				r.formatExtraQueries(name, cache), r.formatMedian(name, cache, PeakQueries),
+				r.formatMedian(name, cache, WrongReads)})
 		}
 	}
 	return t

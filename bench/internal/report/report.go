@@ -57,6 +57,7 @@ const (
 	// Metrics of the incidents.
 	TotalQueries Metric = "queries"
 	PeakQueries  Metric = "most queries in a second"
+	WrongReads   Metric = "reads of a faulty release's values"
 
 	// Metrics of the HTTP service cases.
 	CollectorPerOp Metric = "collector's ns per op"

@@ -123,11 +123,14 @@ func TestIncidentsAreComparedWithTheSameCacheUndisturbed(t *testing.T) {
 	r.Add("incident/dead", imdgoName, TotalQueries, 2100)
 	r.Add("incident/dead", imdgoName, PeakQueries, 40)
 	r.Add("incident/dead", "otter", TotalQueries, 400)
+	r.Add("incident/deploy", imdgoName, TotalQueries, 300)
+	r.Add("incident/deploy", imdgoName, WrongReads, 7000)
 	want := [][]string{
-		{"None", "imdgo", "100", "", ""},
-		{"None", "otter", "500", "", ""},
-		{"A dead member", "imdgo", "2,100", "2,000", "40"},
-		{"A dead member", "otter", "400", "-100", ""},
+		{"None", "imdgo", "100", "", "", ""},
+		{"None", "otter", "500", "", "", ""},
+		{"A dead member", "imdgo", "2,100", "2,000", "40", ""},
+		{"A dead member", "otter", "400", "-100", "", ""},
+		{"A deploy that fixes a query", "imdgo", "300", "200", "", "7,000"},
 	}
 	if got := r.incidentTable().rows; !reflect.DeepEqual(got, want) {
 		t.Errorf("rows = %q, want %q", got, want)

@@ -17,6 +17,8 @@ const (
 	incidentLength = 20 * time.Minute
 	// rolloutInterval is the minReadySeconds of the Kubernetes manifest for sessions.
 	rolloutInterval = 45 * time.Second
+	// canaryLength is how long a faulty release runs on one instance before it is rolled back.
+	canaryLength = 5 * time.Minute
 	// Kubernetes restarts a crashed container after a delay that doubles from minBackoff to maxBackoff.
 	minBackoff = 10 * time.Second
 	maxBackoff = 5 * time.Minute
@@ -27,14 +29,21 @@ var incidents = []struct {
 	name     string
 	stops    []queries.Stop
 	dataDirs bool
+	first    queries.Release
 }{
-	{report.Undisturbed, nil, false},
-	{"incident/rollout", queries.Rollout(incidentInstances, rolloutInterval, false), false},
-	{"incident/unclosed", queries.Rollout(incidentInstances, rolloutInterval, true), false},
-	{"incident/crash", []queries.Stop{{Down: minBackoff, Crash: true}}, false},
-	{"incident/loop", crashLoop(), false},
-	{"incident/dead", []queries.Stop{{Down: incidentLength, Crash: true}}, false},
-	{"incident/datadir", []queries.Stop{{Down: incidentLength, Crash: true}}, true},
+	{name: report.Undisturbed},
+	{name: "incident/rollout", stops: queries.Rollout(incidentInstances, rolloutInterval, false)},
+	{name: "incident/unclosed", stops: queries.Rollout(incidentInstances, rolloutInterval, true)},
+	{name: "incident/deploy", first: queries.Release{IsFaulty: true},
+		stops: queries.Deploy(incidentInstances, rolloutInterval, queries.Release{Number: 1})},
+	{name: "incident/canary", stops: []queries.Stop{
+		{Release: queries.Release{Number: 1, IsFaulty: true}},
+		{At: canaryLength},
+	}},
+	{name: "incident/crash", stops: []queries.Stop{{Down: minBackoff, Crash: true}}},
+	{name: "incident/loop", stops: crashLoop()},
+	{name: "incident/dead", stops: []queries.Stop{{Down: incidentLength, Crash: true}}},
+	{name: "incident/datadir", stops: []queries.Stop{{Down: incidentLength, Crash: true}}, dataDirs: true},
 }
 
 // crashLoop returns the stops of an instance that crashes 30 s after each start.
@@ -57,14 +66,18 @@ func (r *Run) incidentStages() (stages []stage) {
 		}
 		w := queries.Workload{Instances: incidentInstances, Keys: 2000, ValueSize: 100, Memory: queryMemory,
 			TTL: time.Hour, Rate: incidentRate, Preload: true, Aged: true,
-			Requests: incidentRate * int(incidentLength/time.Second), Stops: c.stops}
+			Requests: incidentRate * int(incidentLength/time.Second), Stops: c.stops, Release: c.first}
 		if c.dataDirs {
 			w.DataDir = filepath.Join(r.dir, "incident")
 		}
 		record := func(kind string, result queries.Result) {
 			r.report.Add(c.name, kind, report.TotalQueries, float64(result.Total()))
 			r.report.Add(c.name, kind, report.PeakQueries, float64(result.Peak()))
-			r.progress("  %-21s %d queries, at most %d per second", kind, result.Total(), result.Peak())
+			if result.WrongReads > 0 {
+				r.report.Add(c.name, kind, report.WrongReads, float64(result.WrongReads))
+			}
+			r.progress("  %-21s %d queries, at most %d per second; %d wrong reads", kind, result.Total(),
+				result.Peak(), result.WrongReads)
 		}
 		stages = append(stages, stage{c.name, report.IncidentLabels[c.name], 1,
 			func(ctx context.Context, _ int) error { return r.countQueries(ctx, w, record) }})
