@@ -19,7 +19,7 @@ type changeFeed struct {
 	target *command.Target
 }
 
-// watch calls body once per batch of changes to keys, or to any key if keys is empty. If body returns
+// watch calls body once per batch of changes to keys, or to any key if keys is nil. If body returns
 // false, watch stops and returns nil.
 //
 // Before each call of body, the map's dispatcher calls decode on its own goroutine. decode prepares the
@@ -61,7 +61,10 @@ func (f changeFeed) newWatcher(keys []Key, deliver func([]fsm.Change) bool) (w *
 	if err := CheckCount(len(keys)); err != nil {
 		return nil, err
 	}
-	encoded := make([]string, len(keys))
+	var encoded []string
+	if keys != nil {
+		encoded = make([]string, len(keys))
+	}
 	for i, key := range keys {
 		if err := key.Check(); err != nil {
 			return nil, err
@@ -89,11 +92,14 @@ func (f changeFeed) nextBatch(ctx, running context.Context, w *watch.Watcher, si
 	return checkType(f.table, f.target.Type)
 }
 
-// Watch yields batches of changes to keys in a replicated map. It builds them with newChange, so
-// that they need not be copied into the public type.
+// Watch yields batches of changes to keys in a replicated map, or to any key if keys is nil. It builds them with
+// newChange, so that they need not be copied into the public type.
 func Watch[K value.Key, V, C any](ctx context.Context, t *Typed[K, V], keys []K,
 	newChange func(kind fsm.ChangeKind, key K, v V, version uint64) C) iter.Seq2[[]C, error] {
-	encoded := t.Keys(keys)
+	var encoded []Key
+	if keys != nil {
+		encoded = t.Keys(keys)
+	}
 	for i, key := range encoded {
 		encoded[i] = key.clone()
 	}

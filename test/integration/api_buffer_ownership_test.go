@@ -132,7 +132,7 @@ func TestWatchKeepsItsKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := open[string, int](t, newSingleNode(t), "m")
 		key, reuse := borrowed("ada")
-		next, stop := iter.Pull2(m.Watch(ctx, key))
+		next, stop := iter.Pull2(m.WatchKeys(ctx, key))
 		defer stop()
 		reuse("bob")
 		_, err, _ := next()

@@ -111,7 +111,7 @@ func TestStructKeysMayAliasABuffer(t *testing.T) {
 		key := orderKey{unsafe.String(&buffer[0], len(buffer)), 1}
 		limited, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		changes := m.Watch(limited, key)
+		changes := m.WatchKeys(limited, key)
 		var loaded orderKey
 		_, err := m.GetOrLoad(ctx, key, func(_ context.Context, k orderKey) (int64, error) {
 			loaded = k

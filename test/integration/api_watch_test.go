@@ -37,7 +37,11 @@ func startWatcher[V any](t *testing.T, m *imdgo.Map[string, V], body func([]imdg
 	t.Cleanup(func() { stop(); <-w.done })
 	go func() {
 		defer close(w.done)
-		for changes, err := range m.Watch(running, keys...) {
+		batches := m.Watch(running)
+		if len(keys) > 0 {
+			batches = m.WatchKeys(running, keys...)
+		}
+		for changes, err := range batches {
 			w.mu.Lock()
 			w.err = err
 			if err == nil && len(changes) == 0 {
@@ -126,6 +130,23 @@ func TestWatchYieldsAShrinkingEntryOnce(t *testing.T) {
 		wantResults(t, w.take(), "again")
 		ok(t, m.SetMany(ctx, map[string]string{"a": "y"}))
 		wantResults(t, w.take(), "Set a y")
+	})
+}
+
+// The list of keys may be that of a user who follows nothing.
+func TestWatchOfNoKeysYieldsNoChange(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := open[string, int](t, newSingleNode(t), "m")
+		for _, keys := range [][]string{nil, {}} {
+			var got []string
+			for changes, err := range m.WatchKeys(ctxWithin(time.Minute), keys...) {
+				got = append(got, fmt.Sprint(len(changes), errors.Is(err, context.DeadlineExceeded)))
+				ok(t, m.Set(ctx, "k", len(got)))
+				ok(t, m.Clear(ctx))
+			}
+			wantResults(t, strings.Join(got, ", "), "0 false, 0 true")
+		}
 	})
 }
 

@@ -155,7 +155,7 @@ func BenchmarkWatchedWrites(b *testing.B) {
 			started.Add(1)
 			markStarted := sync.OnceFunc(started.Done)
 			loops.Go(func() {
-				for _, err := range m.Watch(running, keys[i:i+keysEach]...) {
+				for _, err := range m.WatchKeys(running, keys[i:i+keysEach]...) {
 					if err != nil && running.Err() == nil {
 						b.Error(err)
 					}

@@ -85,7 +85,7 @@ type watcherSet map[*Watcher]struct{}
 // A Watcher is one consumer's subscription to the changes of a map.
 type Watcher struct {
 	dispatcher *dispatcher
-	keys       []string // empty for the whole map
+	keys       []string // nil for the whole map
 	deliver    func([]fsm.Change) bool
 
 	next          uint64   // for a watcher of the whole map: the sequence number of its next change
@@ -95,7 +95,7 @@ type Watcher struct {
 	closed        bool
 }
 
-// Watch adds a watcher of keys, or of the whole map if keys is empty. The caller must call Close.
+// Watch adds a watcher of keys, or of the whole map if keys is nil. The caller must call Close.
 //
 // After each call of Next, the dispatcher calls deliver until deliver returns true. An empty batch means
 // that changes may have been missed; the first batch is empty. deliver must not block, and must neither
@@ -111,7 +111,7 @@ func (r *Registry) Watch(t *fsm.Table, kind command.MapType, keys []string, deli
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.numWatchers++
-	if len(keys) == 0 {
+	if keys == nil {
 		d.wholeMap[w] = struct{}{}
 	}
 	for _, key := range keys {
@@ -189,7 +189,7 @@ func (w *Watcher) Next() {
 // schedule marks a watcher as ready if its consumer is waiting and there is something to deliver. The
 // caller holds mu.
 func (d *dispatcher) schedule(w *Watcher) (ready bool) {
-	whole := len(w.keys) == 0
+	whole := w.keys == nil
 	hasChanges := len(w.pending) > 0 || (whole && w.next < d.routed)
 	ready = w.waiting && (w.missedChanges || hasChanges)
 	if ready {
@@ -380,14 +380,14 @@ func (d *dispatcher) route(latest *fsm.Changes) (changed bool) {
 // read returns the watcher's next batch. If the log has already dropped some of its changes, read sets
 // missedChanges instead. The caller holds the dispatcher's mutex.
 func (w *Watcher) read(latest *fsm.Changes) (batch []fsm.Change) {
-	if len(w.keys) > 0 && len(w.pending) > 0 {
+	if w.keys != nil && len(w.pending) > 0 {
 		w.next = w.pending[0]
 	}
 	w.missedChanges = w.missedChanges || w.next < latest.First
 	if w.missedChanges {
 		return nil
 	}
-	if len(w.keys) == 0 {
+	if w.keys == nil {
 		batch = latest.Batch(w.next, max(minBatch, maxBatchTotal/w.dispatcher.numWatchers))
 		w.next += uint64(len(batch))
 		return batch

@@ -83,7 +83,11 @@ func (c *Caller) watch(m *imdgo.Map[string, Value], req *Call, res *Result) (err
 }
 
 func (w *watcher) run(c *Caller, m *imdgo.Map[string, Value], keys []string) {
-	for list, err := range m.Watch(context.Background(), keys...) {
+	batches := m.Watch(context.Background())
+	if len(keys) > 0 {
+		batches = m.WatchKeys(context.Background(), keys...)
+	}
+	for list, err := range batches {
 		var batch Batch
 		for _, c := range list {
 			batch.Changes = append(batch.Changes, Change{c.Kind, c.Key, c.Value.N, uint64(c.Version)})
