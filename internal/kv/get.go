@@ -27,6 +27,7 @@ type reader struct {
 	writeBacks     *atomic.Int64
 	kind           command.MapType
 	format         command.Format
+	decodedFormat  command.Format // see [Schema.decodedFormat]
 	renewThreshold int64
 	guarantee      node.Guarantee
 	sharesValues   bool // decoded values are kept in the read table; raw ones need no decoding
@@ -37,7 +38,7 @@ func newReader(m *Map) reader {
 	r := reader{m: m, node: m.Engine.node, counters: m.Counters, pending: &m.Shared.pending,
 		pendingTags: m.Engine.invalidations.Tags(), kind: m.Target.Type, format: m.Target.Format,
 		writeBacks: &m.Shared.WriteBacks, renewThreshold: m.renewer.threshold,
-		guarantee:    m.guarantee,
+		guarantee: m.guarantee, decodedFormat: m.Schema.decodedFormat(),
 		sharesValues: !m.Schema.CopyOnRead && m.Schema.Plan.Encoding() != value.Raw,
 		mayBeBytes:   reflect.TypeFor[[]byte]().AssignableTo(m.Schema.ValueType)}
 	if m.local != nil {
@@ -104,7 +105,8 @@ func (r *reader) sharedValue(found store.Found) any {
 	if d == nil || !r.sharesValues {
 		return nil
 	}
-	if d.Format == r.format || d.Format == r.format.WithMark() { // a map without TagsFunc reads marked values too
+	// A map without TagsFunc reads marked values too.
+	if d.Format == r.decodedFormat || d.Format == r.decodedFormat.WithMark() {
 		return d.Value
 	}
 	return nil
@@ -123,6 +125,6 @@ func (r *reader) share(table *fsm.Table, found store.Found, variable any) {
 	}
 	// The record and the variable are a single allocation.
 	allocated := func(pointer any) int64 { return store.AllocSize(int(reflect.TypeOf(pointer).Elem().Size())) }
-	found.Decoded.Format = r.format.WithMarkOf(found.Value.Format())
+	found.Decoded.Format = r.decodedFormat.WithMarkOf(found.Value.Format())
 	table.Admit(found, bytes-allocated(variable)+allocated(found.Decoded.Value))
 }

@@ -42,7 +42,7 @@ func (m *Map) readMany(ctx context.Context, keys []Key, decode func(i int, h Hit
 		func(n int) *Shard { return shards[reads[n].Partition] })
 	for n, e := range entries {
 		err := decode(indexes[n], Hit{shards[reads[n].Partition], e})
-		if _, foreign := err.(schemaError); foreign {
+		if isForeignError(err) {
 			continue // treated as a miss; decode has already counted the mismatch
 		} else if errors.Is(err, errs.ErrMapMismatch) {
 			m.Checker.warnUnreadable(err)

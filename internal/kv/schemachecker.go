@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"time"
@@ -79,6 +80,32 @@ func (e schemaError) Error() string {
 
 func (schemaError) Unwrap() error { return errs.ErrMapMismatch }
 
+// isForeignError reports whether err is that of a foreign value, or of one that counts as foreign because a field may
+// have been renamed.
+func isForeignError(err error) bool {
+	_, isForeign := err.(schemaError)
+	return isForeign || isRenameError(err)
+}
+
+func isRenameError(err error) bool {
+	_, ok := errors.AsType[*value.RenameError](err)
+	return ok
+}
+
+// skipsForeign reports whether e counts as foreign, and if so, counts the mismatch. It is for a caller that does not
+// decode e.
+func (m *Map) skipsForeign(e *group.Entry) bool {
+	data, err := m.Checker.Adapt(e.Format, e.Bytes)
+	if err == nil && m.Schema.isVersionImplied {
+		err = m.Schema.Plan.Validate(data)
+	}
+	if !isForeignError(err) {
+		return false
+	}
+	m.Checker.warnUnreadable(err)
+	return true
+}
+
 // Mismatch describes a recent read of a foreign value.
 type Mismatch struct {
 	At          time.Time
@@ -116,14 +143,29 @@ type Rename struct {
 	value.Rename
 }
 
+// outranks reports whether r should stay on record instead of next. A refusal says more, because it names the fix.
+func (r *Rename) outranks(next value.Rename) bool {
+	switch age := time.Since(r.At); {
+	case r.Refusal == nil && next.Refusal != nil:
+		return false
+	case r.Refusal != nil && next.Refusal == nil:
+		return age < time.Minute
+	default:
+		return age < time.Second
+	}
+}
+
 // noteRename records r, and logs it at most once a minute.
 func (c *SchemaChecker) noteRename(r value.Rename) {
-	last := c.counters.LastRename.Load()
-	if last != nil && time.Since(last.At) < time.Second {
+	if last := c.counters.LastRename.Load(); last != nil && last.outranks(r) {
 		return
 	}
 	c.counters.LastRename.Store(&Rename{time.Now(), r})
-	if c.logLimiter.Allow("rename\n" + c.name) {
+	switch {
+	case r.Refusal != nil && c.logLimiter.Allow("refused rename\n"+c.name):
+		c.log.Warn("ignoring entries in which a field may have been renamed", "event", "schema_mismatch",
+			"map", c.name, "error", r.Refusal)
+	case r.Refusal == nil && c.logLimiter.Allow("rename\n"+c.name):
 		c.log.Warn("reading entries that lack a field and have an unknown one: if the field was renamed, restore its "+
 			"stored name or raise SchemaVersion", "event", "schema_mismatch", "map", c.name, "type", r.Struct.String(),
 			"unknown_fields", errs.Quote(r.Unknown), "missing_fields", errs.Quote(r.Missing))
@@ -135,6 +177,8 @@ func (c *SchemaChecker) noteRename(r value.Rename) {
 func (c *SchemaChecker) warnUnreadable(err error) {
 	if e, ok := err.(schemaError); ok {
 		c.noteMismatch(e)
+	} else if isRenameError(err) {
+		c.counters.Mismatches.add() // noteRename has logged it
 	} else if values := c.valueType.String(); c.logLimiter.Allow(c.name + "\n" + values) {
 		c.log.Warn("ignoring entries that do not decode into the map's value type", "event", "decode_failed",
 			"map", c.name, "type", values, "error", err)
@@ -147,6 +191,10 @@ func (c *SchemaChecker) unreadableError(err error) error {
 	if e, ok := err.(schemaError); ok {
 		c.noteMismatch(e)
 		return err
+	}
+	if e, ok := errors.AsType[*value.RenameError](err); ok {
+		c.counters.Mismatches.add()
+		return fmt.Errorf("%w: %w", errs.ErrMapMismatch, e)
 	}
 	return fmt.Errorf("%w: value is not a valid %s: %w", errs.ErrMapMismatch, c.valueType, err)
 }

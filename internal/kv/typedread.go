@@ -206,14 +206,24 @@ func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts *ReadOptions, v 
 	} else {
 		*v, h, err = t.Read(guard.Context(ctx), key, *opts)
 	}
+	if err != nil && t.m.mustConfirmRefusal(err, opts) {
+		latest := ReadOptions{Guarantee: node.Guarantee{Linearizable: true}, Explicit: true}
+		*v, h, err = t.Read(guard.Context(ctx), key, latest)
+	}
 	*meta = Meta{Version: h.Version, Expiry: h.Expiry}
 	return err
+}
+
+// mustConfirmRefusal reports whether a read has refused a renamed field in the replica of a partition, which may lack
+// the write that has replaced that value. [Map.readConfirmingMiss] does not decode, so it takes the value for a hit.
+func (m *Map) mustConfirmRefusal(err error, opts *ReadOptions) bool {
+	return !m.IsReplicated() && !m.isLinearizable(m.guaranteeOf(*opts)) && isRenameError(err)
 }
 
 // Find is like GetEntry, but returns ErrNotFound for a foreign entry.
 func (t *Typed[K, V]) Find(ctx context.Context, key K) (v V, err error) {
 	err = t.GetEntry(ctx, key, new(ReadOptions), &v, new(Meta))
-	if _, foreign := err.(schemaError); foreign {
+	if isForeignError(err) {
 		err = errs.ErrNotFound
 	}
 	return v, err

@@ -142,6 +142,8 @@ func decodeChanges[K value.Key, V, C any](t *Typed[K, V], changes []fsm.Change,
 			t.m.Checker.warnUnreadable(err)
 			if c.Kind == fsm.Stored {
 				c.Kind = fsm.Deleted // Get misses the entry
+			} else if isForeignError(err) {
+				continue
 			}
 		}
 		batch = append(batch, newChange(c.Kind, key, v, c.Value.Version()))

@@ -30,6 +30,11 @@ func JoinFormat(flags uint8, schema uint32) Format { return Format(flags)<<flags
 // WithSchema returns the format with f's flags and a schema version.
 func (f Format) WithSchema(version uint32) Format { return JoinFormat(f.Flags(), version) | versioned }
 
+// WithEncoding returns f with another encoding.
+func (f Format) WithEncoding(encoding uint8) Format {
+	return f&^NewFormat(encodingMask) | NewFormat(encoding)
+}
+
 // WithMark returns f, marked.
 func (f Format) WithMark() Format { return f | marked }
 

@@ -1,24 +1,48 @@
 package value
 
 import (
+	"fmt"
 	"reflect"
 	"slices"
 )
 
-// Suppose that a release renames the field UserID of a session, and keeps its schema version. It then reads each old
-// session with the user 0. The decoder cannot refuse such a value, because it looks the same if one field was removed
-// and another added, which is allowed. So it only reports it.
+// Suppose that a release renames the field UserID of a session, and keeps its schema version. It would then read each
+// old session with the user 0. Such a value looks the same if one field was removed and another added, which is
+// allowed. So if the program has chosen its version, the decoder only reports the value. Otherwise nobody has said
+// which of the two happened, and the decoder refuses to guess.
 
 // A Rename describes a stored struct that has fields which its type does not know, and lacks others which that type
 // always stores.
 type Rename struct {
 	Struct           reflect.Type
-	Unknown, Missing []string // the stored names
+	Unknown, Missing []string     // the stored names
+	Refusal          *RenameError // nil if the missing fields were read as zero
 }
 
-// OnRename makes p call report for the first [Rename] in each value that it decodes. It must be called before p is
-// used. report must be safe for concurrent use.
-func (p *Plan) OnRename(report func(Rename)) { p.reportRename = report }
+// A RenameError reports a stored struct that lacks a field, and has an unknown one whose value that field could hold.
+type RenameError struct {
+	Struct           reflect.Type
+	Unknown, Missing string // the stored names
+}
+
+func (e *RenameError) Error() string {
+	tag := fmt.Sprintf("%.100s,alias:%s", e.Unknown, e.Missing)
+	return fmt.Sprintf("value has the unknown field %.100q, and lacks the field %q of %s: if the field was renamed, "+
+		"tag it msgpack:%q; if the two are unrelated, pass SchemaVersion(1)", e.Unknown, e.Missing, e.Struct, tag)
+}
+
+// A renamePolicy says what the decoder does about a [Rename].
+type renamePolicy struct {
+	report  func(Rename) // may be nil
+	refuses bool
+}
+
+// OnRename makes p call report for the first [Rename] in each value that it decodes, and for one that it refuses. It
+// must be called before p is used. report must be safe for concurrent use.
+func (p *Plan) OnRename(report func(Rename)) { p.renames.report = report }
+
+// RefuseRenames makes p return a [RenameError] instead of guessing. It must be called before p is used.
+func (p *Plan) RefuseRenames() { p.renames.refuses = true }
 
 // requiresAny reports whether any of fields is stored even if it is zero.
 func requiresAny(fields []field) bool {
@@ -30,13 +54,30 @@ func requiresAny(fields []field) bool {
 	return false
 }
 
-// checkRename reports a Rename in encoded, which is a struct of type p that has been decoded, and has an unknown field.
-func (d *decoder) checkRename(p *Plan, encoded []byte) {
-	if d.root.reportRename == nil || d.hasReportedRename {
-		return
+// checkRename reports or refuses a Rename in encoded, which is a struct of type p that has been decoded, and has an
+// unknown field.
+func (d *decoder) checkRename(p *Plan, encoded []byte) error {
+	policy := d.root.renames
+	if !policy.refuses && (policy.report == nil || d.hasReportedRename) {
+		return nil
 	}
+	r := p.findRename(encoded, policy.refuses)
+	isNews := r.Refusal != nil || (r.Missing != nil && !d.hasReportedRename)
+	if isNews && policy.report != nil {
+		d.hasReportedRename = true
+		policy.report(r)
+	}
+	if r.Refusal != nil {
+		return r.Refusal
+	}
+	return nil
+}
+
+// findRename compares the fields of an encoded struct with those of p.
+func (p *Plan) findRename(encoded []byte, mayRefuse bool) Rename {
 	r := Rename{Struct: p.typ}
 	var stored []*field
+	var unknownValues [][]byte
 	for _, e := range p.splitFields(encoded) {
 		if e.field != nil {
 			stored = append(stored, e.field)
@@ -44,17 +85,42 @@ func (d *decoder) checkRename(p *Plan, encoded []byte) {
 		}
 		name, _ := text(e.name)
 		r.Unknown = append(r.Unknown, string(name))
+		unknownValues = append(unknownValues, e.value)
 	}
 	for i := range p.fields {
 		f := &p.fields[i]
-		if !f.omitEmpty && !slices.ContainsFunc(stored, f.isPartOf) {
-			r.Missing = append(r.Missing, f.name)
+		if f.omitEmpty || slices.ContainsFunc(stored, f.isPartOf) {
+			continue
+		}
+		r.Missing = append(r.Missing, f.name)
+		for n, name := range r.Unknown {
+			if mayRefuse && r.Refusal == nil && f.couldHold(name, unknownValues[n]) {
+				r.Refusal = &RenameError{p.typ, name, f.name}
+			}
 		}
 	}
-	if r.Missing != nil {
-		d.hasReportedRename = true
-		d.root.reportRename(r)
+	return r
+}
+
+// couldHold reports whether f could be the field that is stored under another name, or a new struct around that field.
+func (f *field) couldHold(name string, encoded []byte) bool {
+	moved := f.plan.target().names[name]
+	return f.plan.decodesNonzero(encoded) || (moved != nil && moved.plan.decodesNonzero(encoded))
+}
+
+// decodesNonzero reports whether encoded is a value of the type, other than a zero or an empty one.
+func (p *Plan) decodesNonzero(encoded []byte) bool {
+	trial := *p
+	trial.renames = renamePolicy{} // a part of a recursive type can be its root
+	variable := reflect.New(p.typ)
+	if trial.decode(encoded, pointerOf(variable), valueLimits(encoded)) != nil {
+		return false
 	}
+	v := variable.Elem()
+	if v.Kind() == reflect.Slice || v.Kind() == reflect.Map {
+		return v.Len() > 0
+	}
+	return !v.IsZero()
 }
 
 // isPartOf reports whether f is other, or a field that other inlines.

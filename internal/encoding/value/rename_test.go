@@ -1,8 +1,10 @@
 package value_test
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
@@ -56,6 +58,66 @@ func TestRenameIsAnUnknownFieldBesideAMissingOne(t *testing.T) {
 	}
 }
 
+func TestRenameIsRefusedIfTheMissingFieldCouldHoldTheValue(t *testing.T) {
+	type profile struct{ Email string }
+	type session struct {
+		AccountID int8
+		Blocked   bool
+		Roles     []string
+		Profile   *profile
+		Note      float64 `msgpack:",omitempty"`
+		Peers     []session
+	}
+	type object = map[string]any
+	tests := []struct {
+		name   string
+		stored object
+		want   string
+	}{
+		{"integer", object{"UserID": 7}, "UserID AccountID"},
+		{"boolean", object{"Banned": true}, "Banned Blocked"},
+		{"list", object{"Scopes": []string{"a"}}, "Scopes Roles"},
+		{"struct", object{"Owner": object{"Email": "a"}}, "Owner Profile"},
+		{"moved into a struct", object{"Email": "a"}, "Email Profile"},
+		{"second element", object{"Peers": []any{object{"Theme": "a"}, object{"UserID": 7}}}, "UserID AccountID"},
+		{"zero", object{"UserID": 0, "Banned": false, "Owner": nil}, ""},
+		{"empty", object{"Scopes": []string{}}, ""},
+		{"another type", object{"Theme": "dark"}, ""},
+		{"too large", object{"Visits": 300}, ""},
+		{"omitempty", object{"Rate": 0.5}, ""},
+		{"removed", object{"AccountID": 7, "Visits": 1}, ""},
+	}
+	for _, test := range tests {
+		var reported *value.RenameError
+		plan := mustPlan[session](t)
+		plan.OnRename(func(r value.Rename) { reported = r.Refusal })
+		plan.RefuseRenames()
+		err := plan.Validate(encoded[any](t, test.stored)[1:])
+		got := ""
+		refusal, isRefused := errors.AsType[*value.RenameError](err)
+		if isRefused {
+			got = refusal.Unknown + " " + refusal.Missing
+		}
+		if got != test.want || isRefused != (err != nil) || reported != refusal {
+			t.Errorf("%s: got the error %v and the report %v, want the fields %q", test.name, err, reported, test.want)
+		}
+	}
+}
+
+// If the trial of a field refused renames too, it would take each level for unrelated to the next, and try it again
+// for every missing field.
+func TestRenameInARecursiveTypeIsRefused(t *testing.T) {
+	type branch struct{ Left, Right *branch }
+	plan := mustPlan[*branch](t)
+	plan.RefuseRenames()
+	for depth := 1; depth < value.MaxDepth; depth++ {
+		err := plan.Validate([]byte(strings.Repeat("\x81\xa1L", depth) + "\x80"))
+		if _, isRefused := errors.AsType[*value.RenameError](err); !isRefused {
+			t.Fatalf("at depth %d, got %v, want a RenameError", depth, err)
+		}
+	}
+}
+
 // Looking for a rename allocates, so this shows that it has not started.
 func TestRemovedFieldStartsNoSearchForARename(t *testing.T) {
 	type before struct{ A, Removed, C int }
@@ -68,6 +130,7 @@ func TestRemovedFieldStartsNoSearchForARename(t *testing.T) {
 	b := encoded(t, before{1, 2, 3})[1:]
 	plan := mustPlan[after](t)
 	plan.OnRename(func(r value.Rename) { t.Errorf("got %v", r) })
+	plan.RefuseRenames()
 	target := reflect.ValueOf(new(after))
 	allocations := testing.AllocsPerRun(10, func() {
 		if err := plan.DecodeValue(b, target); err != nil {
