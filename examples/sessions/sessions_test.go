@@ -181,3 +181,30 @@ func TestLoginIsFoundOnEveryInstance(t *testing.T) {
 		}
 	})
 }
+
+// An earlier release has stored the user under another name, or as another type.
+func TestUnreadableSessionAsksForALogin(t *testing.T) {
+	cache, err := imdgo.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cache.Close()
+	s, err := newSessions(cache)
+	if err != nil {
+		t.Fatal(err)
+	}
+	earlier, err := imdgo.OpenPartitionedMap[string, any](cache, "sessions")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, session := range []map[string]any{{"Name": "ada"}, {"User": 7}} {
+		if err := earlier.Set(t.Context(), "token", session); err != nil {
+			t.Fatal(err)
+		}
+		_, findErr := s.find(t.Context(), "token")
+		_, buyErr := s.buy(t.Context(), "token", "tea")
+		if !errors.Is(findErr, errLoggedOut) || !errors.Is(buyErr, errLoggedOut) {
+			t.Errorf("%v: find returned %v, and buy %v; want %v", session, findErr, buyErr, errLoggedOut)
+		}
+	}
+}
