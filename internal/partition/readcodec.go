@@ -84,7 +84,8 @@ func readChunk(r *codec.Reader, v *group.Entry) (complete bool, err error) {
 	tags := command.ReadTags(r)
 	chunk := r.Bytes("part", command.MaxOp)
 	if v.Version != version {
-		*v = group.Entry{Version: version, Tags: slices.Clone(tags)}
+		// Nil bytes would decode as a nil slice.
+		*v = group.Entry{Version: version, Bytes: []byte{}, Tags: slices.Clone(tags)}
 	}
 	got := uint64(len(v.Bytes) + len(chunk))
 	tooLarge := size > command.MaxOp || got > size

@@ -6,9 +6,9 @@ import (
 	"github.com/inelpandzic/imdgo/internal/encoding/codec"
 )
 
-// Format describes a stored value: its encoding, which is a value.Encoding or 0 for imdgo's own records, its
-// schema version, if it has one, and whether it is [Format.Marked]. A map's format is that of the values that it
-// writes. A Format is a single word, so that a read checks it with one comparison.
+// Format describes a stored value: its [Format.Encoding], its schema version, if it has one, and whether it is
+// [Format.Marked]. A map's format is that of the values that it writes. A Format is a single word, so that a read
+// checks it with one comparison.
 type Format uint64
 
 const (
@@ -35,6 +35,10 @@ func (f Format) WithEncoding(encoding uint8) Format {
 	return f&^NewFormat(encodingMask) | NewFormat(encoding)
 }
 
+// ForNil returns the format in which a map of format f stores a loaded nil slice of bytes. No bytes can tell that from
+// an empty slice, so its entry is empty, and has no encoding. An earlier release loads such a value again.
+func (f Format) ForNil() Format { return f.WithEncoding(0) }
+
 // WithMark returns f, marked.
 func (f Format) WithMark() Format { return f | marked }
 
@@ -44,7 +48,7 @@ func (f Format) WithMarkOf(other Format) Format { return f | other&marked }
 // Flags returns the encoding, the bit that indicates a schema version, and the mark.
 func (f Format) Flags() uint8 { return uint8(f >> flagsShift) }
 
-// Encoding returns the format's value.Encoding, or 0 for imdgo's own records.
+// Encoding returns the format's value.Encoding, or 0 for imdgo's own records and for [Format.ForNil].
 func (f Format) Encoding() uint8 { return f.Flags() & encodingMask }
 
 // Versioned reports whether the value has a schema version.

@@ -1,6 +1,14 @@
 package command
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/inelpandzic/imdgo/internal/testutil/golden"
+)
+
+func TestGoldenFormatForNil(t *testing.T) {
+	golden.Bytes(t, "format-for-nil", AppendFormat(nil, NewFormat(1).WithSchema(7).WithMark().ForNil()))
+}
 
 func TestCanRead(t *testing.T) {
 	unversioned := NewFormat(2)

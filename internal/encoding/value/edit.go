@@ -41,7 +41,9 @@ func (p *Plan) FromJSON(text []byte) ([]byte, error) {
 			return Marshal(f)
 		}
 	}
-	if p.Validate(b) != nil {
+	_, isNumber := newNumber(b)
+	lacksName := t.class == classText && isNumber
+	if lacksName || p.Validate(b) != nil {
 		return nil, fmt.Errorf("the value %.40q does not fit type %.80s", text, t.typ)
 	}
 	return b, nil

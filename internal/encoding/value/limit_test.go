@@ -30,11 +30,11 @@ func TestEncodingStopsJustBeyondItsLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 		for limit := range len(whole) {
-			if _, err := codec.EncodeWithin(v, limit); err != (value.LimitError{Limit: limit}) {
+			if _, err := codec.EncodeLoaded(v, limit); err != (value.LimitError{Limit: limit}) {
 				t.Errorf("%v within %d bytes: got the error %v, want a LimitError", v, limit, err)
 			}
 		}
-		got, err := codec.EncodeWithin(v, len(whole))
+		got, err := codec.EncodeLoaded(v, len(whole))
 		if err != nil || string(got) != string(whole) {
 			t.Errorf("%v: got %x, %v; want %x", v, got, err, whole)
 		}
@@ -47,7 +47,7 @@ func TestEncodingOfSharedPartsEnds(t *testing.T) {
 	for range 30 {
 		graph = []any{graph, graph}
 	}
-	if _, err := mustCodec[any](t).EncodeWithin(graph, 1000); err != (value.LimitError{Limit: 1000}) {
+	if _, err := mustCodec[any](t).EncodeLoaded(graph, 1000); err != (value.LimitError{Limit: 1000}) {
 		t.Errorf("got the error %v, want a LimitError", err)
 	}
 }

@@ -14,7 +14,7 @@ type Encoding uint8
 
 // The encodings.
 const (
-	Raw     Encoding = 1 // the bytes of a string or []byte, unchanged
+	Raw     Encoding = 1 // the bytes of a string or []byte, unchanged; nil only for a nil slice
 	Msgpack Encoding = 2
 )
 
@@ -71,7 +71,7 @@ func (p *Plan) Validate(b []byte) error {
 // declare the fields in another one, and a codec, such as protobuf's, need not sort the keys of a map.
 func (p *Plan) Equal(a, b []byte) bool {
 	if p.Encoding() == Raw || len(a) != len(b) {
-		return bytes.Equal(a, b)
+		return bytes.Equal(a, b) && (a == nil) == (b == nil)
 	}
 	isEqual, err := p.decodeEqual(a, b)
 	return isEqual && err == nil
@@ -96,21 +96,31 @@ func (p *Plan) rawClass(t reflect.Type) class {
 	return classRejected
 }
 
-// Encode is [Typed.EncodeWithin] with the limit MaxBytes.
-func (t *Typed[V]) Encode(v V) ([]byte, error) { return t.EncodeWithin(v, MaxBytes) }
+// Encode returns the encoding of v. A Raw result aliases v, whatever its size. Any other result passes [Check], and has
+// at most MaxBytes: beyond those, encoding stops with a [LimitError].
+func (t *Typed[V]) Encode(v V) ([]byte, error) { return t.encode(v, MaxBytes, false) }
 
-// EncodeWithin returns the encoding of v. A Raw result aliases v, whatever its size. Any other result passes [Check],
-// and has at most limit bytes: beyond those, encoding stops with a [LimitError].
-func (t *Typed[V]) EncodeWithin(v V, limit int) ([]byte, error) {
+// EncodeLoaded is like Encode, with another limit. It may use a form that an earlier release must load again.
+func (t *Typed[V]) EncodeLoaded(v V, limit int) ([]byte, error) { return t.encode(v, limit, true) }
+
+func (t *Typed[V]) encode(v V, limit int, isLoaded bool) ([]byte, error) {
 	switch t.raw {
 	case classString:
-		return sharedBytes(pointerTo(&v).string()), nil
+		return rawString(pointerTo(&v).string()), nil
 	case classBytes:
 		return pointerTo(&v).byteSlice(), nil
 	}
 	variable := new(V) // v itself would escape to the heap in the cases above, too
 	*variable = v
-	return t.Plan.encodeValue(reflect.ValueOf(variable).Elem(), limit)
+	return t.Plan.encodeValue(reflect.ValueOf(variable).Elem(), limit, isLoaded)
+}
+
+// rawString returns the Raw encoding of s, which is never nil.
+func rawString(s string) []byte {
+	if s == "" {
+		return []byte{}
+	}
+	return sharedBytes(s)
 }
 
 // Decode decodes b, which must never change, because the strings of the result may share its memory; see
@@ -127,7 +137,9 @@ func (t *Typed[V]) DecodeInto(b []byte, v *V) error {
 		pointerTo(v).setString(sharedString(b))
 		return nil
 	case classBytes:
-		pointerTo(v).setByteSlice(cloneBytes(b))
+		if b != nil {
+			pointerTo(v).setByteSlice(cloneBytes(b))
+		}
 		return nil
 	}
 	err := t.Plan.decodeValue(b, pointerTo(v))

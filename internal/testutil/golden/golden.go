@@ -30,7 +30,7 @@ const advice = "this changes a format, and formats are frozen: undo the change, 
 
 // unreleased is the directory in testdata that receives new golden files. The change that adds them also freezes that
 // directory in test/system/lint, and advances this constant.
-const unreleased = "v1.1"
+const unreleased = "v1.2"
 
 // Path returns the path of a golden file of protocol version 1 of the package in dir.
 func Path(dir, name string) string { return filepath.Join(dir, "testdata", "v1", name) }
