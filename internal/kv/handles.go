@@ -1,11 +1,13 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/guard"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
@@ -45,7 +47,8 @@ func (m *Map) HandleFor(old group.Entry) *Map {
 	if len(handles) == 0 {
 		h := *m
 		if old.Format.Versioned() {
-			h.Target.Format = old.Format
+			encoding := cmp.Or(old.Format.Encoding(), uint8(value.Raw)) // nil bytes have none
+			h.Target.Format = old.Format.WithEncoding(encoding)
 		}
 		return &h
 	}

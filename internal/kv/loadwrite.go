@@ -16,7 +16,7 @@ import (
 // Loaded is a value that a load function returned, encoded for [Shard.SetIfUnchanged].
 type Loaded struct {
 	Key   string
-	Bytes []byte
+	Bytes []byte // nil for a nil slice of bytes, and for a removal
 	TTL   command.PairTTL
 	Tags  command.Tags
 	Old   uint64 // the version of the entry to replace; 0 if there is none
@@ -38,7 +38,7 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tags
 		return 0, len(values), errs.ErrNoLeader
 	}
 	loadedAt := max(now-int64(s.Engine.node.Since(loadEnd)), 1)
-	return s.setIfUnchanged(ctx, values, since, tagsSince, loadedAt, ttl)
+	return s.setIfUnchanged(ctx, nilsLast(values), since, tagsSince, loadedAt, ttl)
 }
 
 // awaitTime returns the cluster time. A node that has just started waits for it, for at most the cache's timeout.
@@ -63,8 +63,10 @@ func (s *Shard) setIfUnchanged(ctx context.Context, values []Loaded, since, tags
 		var pairs []byte
 		n := 0
 		var old uint64
+		areNil := values[0].isNil()
 		for _, v := range values {
-			if n > 0 && len(pairs)+len(v.Key)+len(v.Bytes)+len(v.Tags)+command.OpOverhead > s.Group.MaxOperation() {
+			size := len(pairs) + len(v.Key) + len(v.Bytes) + len(v.Tags) + command.OpOverhead
+			if n > 0 && (size > s.Group.MaxOperation() || v.isNil() != areNil) {
 				break
 			}
 			pairs = command.AppendPair(pairs, v.Key, v.Bytes, v.TTL, v.Tags)
@@ -75,6 +77,9 @@ func (s *Shard) setIfUnchanged(ctx context.Context, values []Loaded, since, tags
 		r, opErr := s.Do(opCtx, command.SetManyIfUnchanged, "storing a loaded value", len(pairs),
 			func(dst []byte, timeout uint64) []byte {
 				target := s.opened.WithOptions(s.Target)
+				if areNil {
+					target.Format = target.Format.ForNil()
+				}
 				dst = command.AppendSetManyIfUnchanged(dst, timeout, target, old, since, tagsSince, loadedAt, ttl, n)
 				return append(dst, pairs...)
 			})
@@ -109,6 +114,18 @@ func (s *Shard) setIfUnchanged(ctx context.Context, values []Loaded, since, tags
 }
 
 func (v Loaded) isRemoval() bool { return v.TTL == command.Remove }
+func (v Loaded) isNil() bool     { return v.Bytes == nil && !v.isRemoval() }
+
+// nilsLast returns values with the nil slices at the end. Those need operations of their own, because an operation has
+// only one format.
+func nilsLast(values []Loaded) []Loaded {
+	if !slices.ContainsFunc(values, Loaded.isNil) {
+		return values
+	}
+	nils := slices.DeleteFunc(slices.Clone(values), func(v Loaded) bool { return !v.isNil() })
+	others := slices.DeleteFunc(slices.Clone(values), Loaded.isNil)
+	return append(others, nils...)
+}
 
 // withoutGrowth returns the values that add no entry, or if that is all of them, the removals.
 func withoutGrowth(values []Loaded) []Loaded {

@@ -63,6 +63,8 @@ func (c *SchemaChecker) Adapt(f command.Format, data []byte) ([]byte, error) {
 		return nil, schemaError{f, own}
 	case f.Encoding() == own.Encoding() || c.untyped:
 		return data, nil
+	case f == f.ForNil() && len(data) == 0 && c.encoding == value.Raw:
+		return nil, nil
 	}
 	return c.encoding.Transcode(data)
 }

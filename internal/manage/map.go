@@ -1,6 +1,7 @@
 package manage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -127,7 +128,7 @@ func (m *Map) Read(ctx context.Context, key string, linearizable bool) (Entry, e
 }
 
 func (m *Map) newEntry(key string, stored []byte, e *group.Entry) Entry {
-	encoding := value.Encoding(e.Format.Encoding())
+	encoding := cmp.Or(value.Encoding(e.Format.Encoding()), value.Raw) // tools see nil bytes as empty ones
 	var text []byte
 	if !m.omitsJSON {
 		if converted, err := value.JSON(encoding, stored); err == nil {

@@ -10,7 +10,9 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/inelpandzic/imdgo"
@@ -97,6 +99,25 @@ func TestModelReturnsEqualOnEveryNode(t *testing.T) {
 			ok(t, err)
 			wantModel(t, "GetEntry after Update", e.Value, want)
 		}
+	})
+}
+
+// A percent has a text without decimals.
+type percent float64
+
+func (p percent) MarshalText() ([]byte, error) { return fmt.Appendf(nil, "%.0f", float64(p)), nil }
+
+func (p *percent) UnmarshalText(b []byte) error {
+	_, err := fmt.Sscan(string(b), (*float64)(p))
+	return err
+}
+
+func TestLoadedNumberIsNotRounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := open[string, percent](t, newSingleNode(t), "m")
+		wantLoad(t, m, "k", loadValue(percent(1.25)), 1.25)
+		wantResults(t, readStored(m, "k"), "1.25")
 	})
 }
 
@@ -228,6 +249,66 @@ func TestOtherWritersKeepTheTypeOfAnIntegerInAMapOfAny(t *testing.T) {
 	}
 	ok(t, tool.Set(ctx, "new", []byte("8"), nil))
 	wantResults(t, read("new"), "int64 8")
+}
+
+func TestLoadedNilAndEmptyBytesStayApart(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
+		keys := manyKeys("k", 30)
+		rows := make(map[string][]byte)
+		for i, key := range keys {
+			rows[key] = [][]byte{nil, {}, {0xc0}}[i%3]
+		}
+		var loads atomic.Int32
+		load := func(context.Context, []string) (map[string][]byte, error) {
+			loads.Add(1)
+			return rows, nil
+		}
+		for _, node := range threeNodes {
+			got, err := openOn[[]byte](t, s, node).GetOrLoadMany(ctx, keys, load)
+			if err != nil || !reflect.DeepEqual(got, rows) {
+				t.Errorf("%s: got %#v, %v; want %#v", node, got, err, rows)
+			}
+			time.Sleep(time.Second)
+		}
+		wantResults(t, result(loads.Load()), "1")
+	})
+}
+
+func TestRefreshNoticesThatEmptyBytesBecameNil(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := open[string, []byte](t, newSingleNode(t), "m", imdgo.TTL(time.Hour), imdgo.RefreshAfter(time.Second))
+		for _, row := range [][]byte{{}, nil, {}} {
+			_, err := m.GetOrLoad(ctx, "k", loadValue(row))
+			ok(t, err)
+			awaitStores()
+			time.Sleep(2 * time.Second)
+			wantLoad(t, m, "k", loadValue(row), row)
+			time.Sleep(2 * time.Second)
+		}
+	})
+}
+
+// The tool runs on a member that has not opened the map, and so knows only what the entries say.
+func TestToolsSeeLoadedNilBytesAsEmptyOnes(t *testing.T) {
+	t.Parallel()
+	forEachKind(t, "", func(t *testing.T, s *fixture) {
+		s.start(t)
+		m := openOn[[]byte](t, s, "n1")
+		ok(t, m.Set(ctx, "written", nil))
+		wantLoad(t, m, "loaded", loadValue([]byte(nil)), nil)
+		awaitStores()
+		tool := rawMap(t, s.Node("n2").Cache, s.name)
+		for _, key := range []string{"written", "loaded"} {
+			e, err := tool.Read(ctx, key, true)
+			wantResults(t, result(tool.IsRaw(), e.Raw, err), "true true <nil>", string(e.JSON), `""`)
+			wantErr(t, tool.Set(ctx, key, []byte("7"), nil), imdgo.ErrInvalid)
+			ok(t, tool.Set(ctx, key, []byte(`"a"`), nil))
+			wantResults(t, readLatest(m, key), "[97]")
+		}
+	})
 }
 
 func TestBytesWithACodecAreNotShared(t *testing.T) {
