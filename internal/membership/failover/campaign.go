@@ -48,6 +48,9 @@ func (d *Detector) replaceLeader(ctx context.Context, g *Group, lost leaderLoss)
 	leaderless := true
 	if !lost.rejectedCandidate {
 		rank, leaderless = d.probeVoters(ctx, g.Replica, lost.leader, false)
+		if leader, known := g.Leader(); known && leader.ID() != lost.leader {
+			return // a leader was elected during the probe, as in a leadership transfer
+		}
 	}
 	if !leaderless {
 		return
