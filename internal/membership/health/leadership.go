@@ -264,9 +264,38 @@ func (l *leadership) assess() (changed bool) {
 		inactiveVoter := m.IsVoter() && m.Error == "" && m.State != ""
 		summary = append(summary, memberSummary{m, m.Role, m.Health, m.BadLink, m.Report != nil, inactiveVoter})
 	}
+	l.logReachability()
 	changed = !slices.Equal(summary, l.summary)
 	l.summary = summary
 	return changed
+}
+
+// logReachability logs the members that have become unreachable, or reachable again. A leader that does not hear from a
+// majority may be the one that is cut off, so it blames only the members that have exited. The caller must hold mu.
+func (l *leadership) logReachability() {
+	margin := 0
+	for _, m := range l.members {
+		if m.IsVoter() && m.observedSilence < suspectTimeout/2 { // the silences of a cut do not start all at once
+			margin++
+		} else if m.IsVoter() {
+			margin--
+		}
+	}
+	for _, m := range l.members {
+		id := m.NodeID
+		switch {
+		case !m.isLoggedMissing && m.Health >= Suspect && (margin > 0 || m.hasExited()):
+			m.isLoggedMissing = true
+			lastContact := l.cfg.Now().Add(-m.Silence)
+			l.calls.Go(func() { // the logger is user code, so mu must not be held
+				l.cfg.Log.Warn("member is unreachable", "event", "member_unreachable", "node", id,
+					"last_contact", lastContact)
+			})
+		case m.isLoggedMissing && m.Error == "":
+			m.isLoggedMissing = false
+			l.calls.Go(func() { l.cfg.Log.Info("member is reachable again", "event", "member_reachable", "node", id) })
+		}
+	}
 }
 
 // memberSummary is the part of a row whose changes are sent early; see expediteTable.
