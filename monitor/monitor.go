@@ -43,6 +43,10 @@ type Member struct {
 	// UsedBytes is the member's Stats.UsedBytes: all memory that the cache uses there. It is 0
 	// until the member reports it.
 	UsedBytes int64
+	// LimitBytes is the member's Stats.BudgetBytes: the limit for UsedBytes. It is 0 if it is not known.
+	LimitBytes int64
+	// Durable reports whether the member has a data directory.
+	Durable bool
 	// ClockOffset is how far the member's wall clock is ahead of the leader's.
 	ClockOffset time.Duration
 	// StopBlocker explains why it is unsafe to stop the member now. It is empty if the member is
@@ -102,9 +106,9 @@ type Partition struct {
 	ID int
 	// Leader is the NodeID of the partition's leader. It is empty if no leader is known.
 	Leader string
-	// Replicas lists the NodeIDs of the nodes that hold a replica.
+	// Replicas lists the NodeIDs of the nodes that hold a replica and respond to the leader.
 	Replicas []string
-	// DesiredReplicas is the replication factor, or the number of members if that is smaller.
+	// DesiredReplicas is the replication factor, or the number of reachable members if that is smaller.
 	DesiredReplicas int
 	// Entries and Bytes are the number of entries in the partition and their total size, across all
 	// maps.

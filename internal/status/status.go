@@ -211,6 +211,7 @@ func (s *Status) Members() []monitor.Member {
 	members := make([]monitor.Member, len(rows))
 	for i, row := range rows {
 		members[i] = row.Member
+		members[i].LimitBytes = row.Stats.Budget
 		members[i].StopBlocker = stopBlocker(row, rows, partitions)
 		if row.NodeID == s.node.ID() && row.Error == "" {
 			members[i].State = s.node.Monitor.MembershipState() // the table lags, and is not updated during a recovery

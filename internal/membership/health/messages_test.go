@@ -16,7 +16,7 @@ func TestRecordsLoseNoField(t *testing.T) {
 		row := &want.Rows[0]
 		row.Role = role
 		// These fields are not sent.
-		row.LastSeen, row.StopBlocker = time.Time{}, ""
+		row.LastSeen, row.StopBlocker, row.LimitBytes = time.Time{}, "", 0
 		row.Report, row.Fresh, row.Exited = nil, false, false
 		if got := want.record().table(); !reflect.DeepEqual(got, &want) {
 			t.Errorf("a table arrives as\n%+v, want\n%+v", got, want)
