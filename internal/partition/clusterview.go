@@ -210,6 +210,8 @@ func (cv *clusterView) describe(t *placementTable) []monitor.Partition {
 		for _, v := range r.Voters {
 			if cv.hasReplica(v, i, r.Epoch) {
 				rows[i].Replicas = append(rows[i].Replicas, string(v.Node()))
+				rows[i].Entries = max(rows[i].Entries, cv.replicas[v][i].Entries) // in case there is no leader
+				rows[i].Bytes = max(rows[i].Bytes, cv.replicas[v][i].Used)
 			}
 		}
 		if leader := cv.leader(i, r.Epoch); leader != "" {
