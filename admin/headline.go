@@ -69,36 +69,57 @@ func (h *handler) headline(leader string, members []monitor.Member,
 		return "warning", problemTitle(problems[0], name),
 			"Reads and writes work. " + sentence(humanize(problems[0].Text, name))
 	}
-	if voters == 1 {
-		return "ok", "Healthy. This is the only member", "If this member stops, its entries are lost, unless it has " +
-			"a data directory."
-	}
+	text, advice = h.stopAdvice(members, voters)
+	return "ok", text, cmp.Or(advice, fmt.Sprintf("%s is the leader, and %d of %d voters are reachable.",
+		name(leader), reachable, voters))
+}
+
+// stopAdvice says which members of a healthy cluster may stop. advice is empty if a crash does no harm either.
+func (h *handler) stopAdvice(members []monitor.Member, voters int) (text, advice string) {
+	name := displayNames(members)
+	isDurable := true
+	var blocked []string
+	var blocker string
 	for _, m := range members {
+		isDurable = isDurable && m.Durable
 		if m.StopBlocker != "" {
-			return "ok", "Healthy, but do not stop " + name(m.NodeID), sentence(m.StopBlocker)
+			blocked = append(blocked, name(m.NodeID))
+			blocker = cmp.Or(blocker, m.StopBlocker)
 		}
 	}
+	const (
+		alone      = "Healthy. This is the only member"
+		graceful   = "Healthy. Stop members gracefully, one at a time"
+		thirdVoter = "writes fail until it is back. Add a third member to tolerate that."
+	)
+	doNotStop := "Healthy, but do not stop " + strings.Join(blocked, " or ")
 	switch tolerance := h.faultTolerance(voters); {
-	case tolerance < 1 && voters == 2:
-		return "ok", "Healthy. Stop members gracefully, one at a time",
-			"If one of the two voters crashes, writes fail until it is back. Add a third member to tolerate a crash."
+	case voters == 1 && isDurable:
+		return alone, "If this member stops, its entries stay in its data directory."
+	case voters == 1:
+		return alone, "If this member stops, its entries are lost, because it has no data directory."
+	case voters == 2 && isDurable:
+		return doNotStop, "If one of the two voters stops, even gracefully, " + thirdVoter
+	case blocked != nil:
+		return doNotStop, sentence(blocker)
+	case voters == 2:
+		return graceful, "If one of the two voters crashes, " + thirdVoter
+	case tolerance < 1 && isDurable:
+		return graceful, "If a member crashes, its partitions are unavailable until it is back. Their entries stay " +
+			"in its data directory."
 	case tolerance < 1:
-		return "ok", "Healthy. Stop members gracefully, one at a time",
-			"If a member crashes, its partitions lose their entries."
+		return graceful, "If a member crashes, its partitions lose their entries."
 	case tolerance > 1:
-		text = fmt.Sprintf("Healthy. It is safe to stop any %d members", tolerance)
-	default:
-		text = "Healthy. It is safe to stop any one member"
+		return fmt.Sprintf("Healthy. It is safe to stop any %d members", tolerance), ""
 	}
-	return "ok", text, fmt.Sprintf("%s is the leader, and %d of %d voters are reachable.",
-		name(leader), reachable, voters)
+	return "Healthy. It is safe to stop any one member", ""
 }
 
 // faultTolerance returns how many members of a healthy cluster can stop at the same time.
 func (h *handler) faultTolerance(voters int) int {
 	tolerance := (voters - 1) / 2
 	for _, p := range h.cluster.Partitions() {
-		tolerance = min(tolerance, len(p.Replicas)-1)
+		tolerance = min(tolerance, len(p.Replicas)/2) // see placement.Survives
 	}
 	return tolerance
 }

@@ -109,13 +109,36 @@ func TestNewKeyGetsTheProgramsTags(t *testing.T) {
 	})
 }
 
-func TestEntryWithMaxIdleAlwaysExpires(t *testing.T) {
-	inCluster(t, 1, func(t *testing.T, c *imdgotest.Cluster) {
-		numbersAt(t, c.Node("n1"), imdgo.MaxIdle(time.Hour))
-		operator := operatorAt(t, c.Node("n1"))
-		operator.do("PUT /v1/maps/numbers/entries/k?ttl_ms=60000", "1", 204)
-		operator.refuse("PUT /v1/maps/numbers/entries/k?ttl_ms=0", "1", "MaxIdle")
-		operator.refuse("POST /v1/maps/numbers/entries/k:expire", `{"ttl_ms":null}`, "MaxIdle")
+func TestEntryWithMaxIdleTakesNoOtherExpiry(t *testing.T) {
+	inCluster(t, 2, func(t *testing.T, c *imdgotest.Cluster) {
+		m := numbersAt(t, c.Node("n1"), imdgo.MaxIdle(time.Hour))
+		check(t, m.Set(t.Context(), "k", 1))
+		time.Sleep(3 * time.Second) // until n2, which has not opened the map, has heard of the option
+		for _, n := range c.Nodes() {
+			operator := operatorAt(t, n)
+			operator.refuse("PUT /v1/maps/numbers/entries/k?ttl_ms=60000", "1", "MaxIdle")
+			operator.refuse("PUT /v1/maps/numbers/entries/k?ttl_ms=0", "1", "MaxIdle")
+			operator.refuse("POST /v1/maps/numbers/entries/k:expire", `{"ttl_ms":2592000000}`, "MaxIdle")
+			operator.refuse("POST /v1/maps/numbers/entries/k:expire", `{"ttl_ms":null}`, "MaxIdle")
+			operator.do("PUT /v1/maps/numbers/entries/k", "2", 204)
+			if ttl, _ := m.TTL("k"); ttl < time.Hour || ttl > 80*time.Minute {
+				t.Errorf("after a write through %s, the TTL is %v, want 60 to 80 minutes", n.Name, ttl)
+			}
+		}
+	})
+}
+
+func TestNewKeyOnAMemberWithoutTheMap(t *testing.T) {
+	inCluster(t, 2, func(t *testing.T, c *imdgotest.Cluster) {
+		operator := operatorAt(t, c.Node("n2"))
+		check(t, numbersAt(t, c.Node("n1")).Set(t.Context(), "old", 1))
+		operator.do("PUT /v1/maps/numbers/entries/untagged", "2", 204)
+
+		tagged := numbersAt(t, c.Node("n1"), imdgo.TagsFunc(func(string, int) []string { return nil }))
+		check(t, tagged.Clear(t.Context()))
+		check(t, tagged.Set(t.Context(), "old", 1))
+		operator.refuse("PUT /v1/maps/numbers/entries/k", "2", "cannot compute the tags")
+		operator.refuse("POST /v1/maps/numbers/entries:set", `{"key":"k","value":2,"if_absent":true}`, "the tags")
 	})
 }
 

@@ -3,7 +3,10 @@ package manage
 import (
 	"cmp"
 	"context"
+	"encoding"
 	"errors"
+	"reflect"
+	"slices"
 	"time"
 
 	"github.com/inelpandzic/imdgo/forward"
@@ -14,6 +17,8 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
+	"github.com/inelpandzic/imdgo/internal/status"
+	"github.com/inelpandzic/imdgo/monitor"
 )
 
 // Entry is an entry of a [Map]. Its memory belongs to the caller.
@@ -29,6 +34,10 @@ type Entry struct {
 
 	// EditBlocker says why [Map.Set] would refuse any value for the entry, or is empty. Only [Map.Read] sets it.
 	EditBlocker string
+	// IsText reports whether the bytes in JSON are the text of a type such as slog.Level. Only [Map.Read] sets it.
+	IsText bool
+
+	format command.Format
 }
 
 // Map reads and writes a map whose Go types are unknown. Its methods mirror those of imdgo.Map, and are
@@ -41,6 +50,7 @@ type Entry struct {
 // A Map reads any value, but writes only scalars; see [Map.Set].
 type Map struct {
 	kv            *kv.Map
+	status        *status.Status
 	typed         bytesMap
 	keyKind       value.KeyKind
 	valueEncoding value.Encoding
@@ -62,9 +72,9 @@ func (m *Manager) Map(name string) (opened *Map, err error) {
 		return nil, errs.Wrap("opening", name, err)
 	}
 	keys := group.EntryKeyKind(existing.Target.Type)
-	values := existing.Target.Format.Encoding()
+	values := value.Encoding(existing.Target.Format.Encoding())
 	typed := kv.NewTyped[string, []byte](existing)
-	return &Map{kv: existing, typed: &typed, keyKind: keys, valueEncoding: value.Encoding(values)}, nil
+	return &Map{kv: existing, status: m.status, typed: &typed, keyKind: keys, valueEncoding: values}, nil
 }
 
 // Evicts reports whether the named map exists, and may evict its entries.
@@ -123,20 +133,28 @@ func (m *Map) Read(ctx context.Context, key string, linearizable bool) (Entry, e
 		return Entry{}, m.kv.Wrap("reading", err)
 	}
 	e := m.newEntry(key, stored, &hit.Entry)
-	e.EditBlocker = editBlocker(m.kv.HandleFor(hit.Entry), hit.Entry)
+	h := m.kv.HandleFor(hit.Entry)
+	e.EditBlocker = editBlocker(h, hit.Entry)
+	e.IsText = !e.Raw && h.Schema.Plan.IsEditable() && hasText(h.Schema.ValueType)
 	return e, nil
 }
 
+// hasText reports whether t, or a pointer to it, has a MarshalText method.
+func hasText(t reflect.Type) bool {
+	marshaler := reflect.TypeFor[encoding.TextMarshaler]()
+	return t.Implements(marshaler) || reflect.PointerTo(t).Implements(marshaler)
+}
+
 func (m *Map) newEntry(key string, stored []byte, e *group.Entry) Entry {
-	encoding := cmp.Or(value.Encoding(e.Format.Encoding()), value.Raw) // tools see nil bytes as empty ones
+	enc := cmp.Or(value.Encoding(e.Format.Encoding()), value.Raw) // tools see nil bytes as empty ones
 	var text []byte
 	if !m.omitsJSON {
-		if converted, err := value.JSON(encoding, stored); err == nil {
+		if converted, err := value.JSON(enc, stored); err == nil {
 			text = converted
 		}
 	}
-	return Entry{Key: key, JSON: text, Stored: stored, Raw: encoding == value.Raw, Version: e.Version,
-		ExpiresAt: m.kv.ExpiresAt(e.Expiry)}
+	return Entry{Key: key, JSON: text, Stored: stored, Raw: enc == value.Raw, Version: e.Version,
+		ExpiresAt: m.kv.ExpiresAt(e.Expiry), format: e.Format}
 }
 
 // Delete removes the entries under keys. In an invalidation map, it removes their values from all members.
@@ -170,9 +188,13 @@ func (m *Map) DeleteIfVersion(ctx context.Context, key string, old uint64) (dele
 
 // Expire replaces the TTL of the entry under key.
 func (m *Map) Expire(ctx context.Context, key string, ttl time.Duration) (found bool, err error) {
+	const op = "changing a TTL"
+	if m.hasMaxIdle() {
+		return false, m.kv.Wrap(op, errMaxIdle)
+	}
 	k, err := m.parseKey(key)
 	if err != nil {
-		return false, m.kv.Wrap("changing a TTL", err)
+		return false, m.kv.Wrap(op, err)
 	}
 	return m.kv.Expire(forward.WaitForLeader(ctx), k, ttl)
 }
@@ -180,14 +202,27 @@ func (m *Map) Expire(ctx context.Context, key string, ttl time.Duration) (found 
 // Persist removes the TTL of the entry under key.
 func (m *Map) Persist(ctx context.Context, key string) (found bool, err error) {
 	const op = "removing a TTL"
-	if m.kv.HandleFor(group.Entry{}).Idle != 0 {
-		return false, m.kv.Wrap(op, errs.Invalidf("an entry of a map with MaxIdle must expire"))
+	if m.hasMaxIdle() {
+		return false, m.kv.Wrap(op, errMaxIdle)
 	}
 	k, err := m.parseKey(key)
 	if err != nil {
 		return false, m.kv.Wrap(op, err)
 	}
 	return m.kv.Persist(forward.WaitForLeader(ctx), k)
+}
+
+var errMaxIdle = errs.Invalidf("the map has MaxIdle, so its entries cannot be given another expiry")
+
+// hasMaxIdle reports whether the application uses the map with MaxIdle: in this process or, if it has not opened the
+// map, in another.
+func (m *Map) hasMaxIdle() bool {
+	if h := m.kv.HandleFor(group.Entry{}); !h.IsTool() {
+		return h.Idle != 0
+	}
+	return slices.ContainsFunc(m.status.Maps(), func(info monitor.Map) bool {
+		return info.Name == m.kv.Name && info.MaxIdle != 0
+	})
 }
 
 // Clear removes all entries.

@@ -19,7 +19,7 @@ import (
 //
 // It writes through a handle that the application has opened in this process, which supplies the type, the schema
 // version, the tags and the TTL. Without one, it takes the type and the version from the old entry, and refuses what
-// those do not prove to be right. A new key is then stored unchecked, and without a version.
+// those do not prove to be right. A new key is then stored without a version; see [Map.CheckCreate].
 func (m *Map) Set(ctx context.Context, key string, text []byte, ttl *time.Duration) error {
 	ctx = forward.WaitForLeader(ctx)
 	w, err := m.newWrite(ctx, key, text, ttl)
@@ -59,8 +59,18 @@ func (m *Map) newWrite(ctx context.Context, key string, text []byte, ttl *time.D
 		return w, err
 	}
 	w.handle = m.kv.HandleFor(old.Entry)
-	if reason := editBlocker(w.handle, old.Entry); reason != "" {
+	reason := editBlocker(w.handle, old.Entry)
+	if err != nil { // the key is new
+		reason, _, err = m.CheckCreate(ctx)
+	}
+	if err != nil {
+		return w, err
+	}
+	if reason != "" {
 		return w, errs.Invalidf("%s", reason)
+	}
+	if ttl != nil && m.hasMaxIdle() {
+		return w, errMaxIdle
 	}
 	data, err := encode(w.handle, old.Entry, text)
 	if err != nil {
@@ -75,6 +85,31 @@ func (m *Map) newWrite(ctx context.Context, key string, text []byte, ttl *time.D
 }
 
 const useAnotherMember = "send the write to a member whose program uses the entry"
+
+// CheckCreate returns why [Map.Set] would refuse any value for a new key, or else a warning if the application may not
+// be able to read that value. A process that has not opened the map judges by another entry, if there is one.
+func (m *Map) CheckCreate(ctx context.Context) (blocker, warning string, err error) {
+	h := m.kv.HandleFor(group.Entry{})
+	blocker = editBlocker(h, group.Entry{})
+	if blocker != "" || !h.IsTool() {
+		return blocker, "", nil
+	}
+	others, _, err := m.WithoutJSON().scan(forward.WaitForLeader(ctx), "", "", 1)
+	if err != nil {
+		return "", "", err
+	}
+	const unopened = "this member has not opened the map"
+	for _, e := range others {
+		switch {
+		case e.format.Marked():
+			return unopened + ", so it cannot compute the tags: send the write to a member that has", "", nil
+		case e.format.Versioned() && !e.Raw && value.PlanLike(e.Stored, true) == nil:
+			return unopened + ", whose values have a type that only your program knows", "", nil
+		}
+	}
+	return "", unopened + ", so it can neither check the value's type nor compute tags, and your program may not " +
+		"see the entry", nil
+}
 
 // editBlocker returns why no value may replace old through h, or "". old may be missing.
 func editBlocker(h *kv.Map, old group.Entry) string {

@@ -42,6 +42,8 @@ type Entry struct {
 	// Only get sets one of these: that this member can replace the value, or why it cannot.
 	Editable    bool   `json:"editable,omitempty"`
 	EditBlocker string `json:"edit_blocker,omitempty"`
+	// Text is set by get if the bytes in Value are the text of a type such as slog.Level. A write takes that text.
+	Text bool `json:"text,omitempty"`
 
 	// Value must stay last. The console extracts it as text, because JavaScript would round large numbers.
 	Value json.RawMessage `json:"value,omitempty"`
@@ -52,6 +54,10 @@ type Page struct {
 	Entries []Entry `json:"entries"`
 	Cursor  string  `json:"cursor"`
 	Done    bool    `json:"done"`
+
+	// The first page says why this member cannot add an entry, or why the program may not see one that it adds.
+	CreateBlocker string `json:"create_blocker,omitempty"`
+	CreateWarning string `json:"create_warning,omitempty"`
 }
 
 // Outcome is the response to a successful write. It lets a client tell success from a status 200 that a

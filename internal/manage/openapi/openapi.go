@@ -54,6 +54,8 @@ type Member struct {
 	LagEntries       uint64    `json:"lag_entries"`
 	EntryBudgetBytes int64     `json:"entry_budget_bytes"`
 	UsedBytes        int64     `json:"used_bytes"`
+	BudgetBytes      int64     `json:"budget_bytes"` // the limit for UsedBytes; 0 if unknown
+	Durable          bool      `json:"durable"`      // the member has a data directory
 	ClockOffset      float64   `json:"clock_offset_seconds"`
 	Version          string    `json:"version"`
 	// Error explains why the member is unreachable, or is empty.
@@ -61,13 +63,16 @@ type Member struct {
 	// SafeToStop reports whether the member can be stopped now. If not, StopBlocker gives the reason.
 	SafeToStop  bool   `json:"safe_to_stop"`
 	StopBlocker string `json:"stop_blocker"`
+	// LostIfRemoved lists the partitions that restart empty if the member is removed while it is unreachable.
+	LostIfRemoved []int `json:"partitions_lost_if_removed"`
 }
 
 // Partition is a partition of the partitioned maps.
 type Partition struct {
 	ID              int        `json:"id"`
 	Leader          string     `json:"leader"`
-	Replicas        []string   `json:"replicas"`
+	Holders         []string   `json:"holders"`  // the members to which the partition is assigned
+	Replicas        []string   `json:"replicas"` // those that had it at the leader's last contact
 	DesiredReplicas int        `json:"desired_replicas"`
 	Entries         int        `json:"entries"`
 	Bytes           int64      `json:"bytes"`
