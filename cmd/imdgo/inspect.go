@@ -215,12 +215,38 @@ func (c *cli) partitions([]string) error {
 	return c.show(found, func(to printer) {
 		printTable(to, "PARTITION|ENTRIES|SIZE|LEADER|REPLICAS|MEMBERS", func(row func(...any)) {
 			for _, p := range found.Partitions {
-				row(p.ID, withCommas(p.Entries), formatSize(p.Bytes), all.name(p.Leader),
-					fmt.Sprint(len(p.Replicas), " of ", p.DesiredReplicas),
-					transport.ReplaceNodeIDs(strings.Join(p.Replicas, " "), all.name))
+				row(partitionCells(p, all)...)
 			}
 		})
 	})
+}
+
+// partitionCells describes a partition. Without a leader, p is old, so the members tell which replicas are reachable.
+func partitionCells(p openapi.Partition, all memberList) []any {
+	isUnreachable := func(id string) bool { return all.member(id).Error != "" }
+	live := slices.DeleteFunc(slices.Clone(p.Replicas), isUnreachable)
+	holders := p.Holders
+	if len(holders) == 0 { // a member of an earlier release
+		holders = p.Replicas
+	}
+	var names []string
+	for _, id := range holders {
+		name := all.name(id)
+		if isUnreachable(id) {
+			name += "(unreachable)"
+		}
+		names = append(names, name)
+	}
+	var entries, size, leader string
+	if len(p.Replicas) > 0 {
+		entries = withCommas(p.Entries)
+		size = formatSize(p.Bytes)
+	}
+	if !isUnreachable(p.Leader) {
+		leader = all.name(p.Leader)
+	}
+	replicas := fmt.Sprint(len(live), " of ", max(p.DesiredReplicas, len(holders)))
+	return []any{p.ID, entries, size, leader, replicas, strings.Join(names, " ")}
 }
 
 func (c *cli) events([]string) error {

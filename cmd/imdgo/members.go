@@ -31,6 +31,16 @@ func (r memberList) name(id string) string {
 	return discovery.Names(ids)(id)
 }
 
+// member returns the member with an ID, or the zero value.
+func (r memberList) member(id string) openapi.Member {
+	for _, m := range r.Members {
+		if m.NodeID == id {
+			return m
+		}
+	}
+	return openapi.Member{}
+}
+
 // find returns the ID of the member that name identifies.
 func (r memberList) find(name string) (string, error) {
 	var ids, names []string
@@ -61,22 +71,37 @@ func (c *cli) verify([]string) error {
 	})
 }
 
-// memberCommand returns a subcommand that acts on a member. Without an argument, the leader chooses the
-// member.
-func memberCommand(method, action string) func(*cli, []string) error {
-	return func(c *cli, args []string) error {
-		id := "~any"
-		all, err := c.fetchMembers()
-		if err == nil && len(args) == 1 {
-			id, err = all.find(args[0])
-		}
-		if err != nil {
-			return err
-		}
-		path := "/v1/members/" + url.PathEscape(id) + action
-		return c.finishWrite(c.do(request{method: method, path: path, isWrite: true}, nil))
+// transfer transfers the leadership. Without an argument, the leader chooses its successor.
+func (c *cli) transfer(args []string) error {
+	id := "~any"
+	all, err := c.fetchMembers()
+	if err == nil && len(args) == 1 {
+		id, err = all.find(args[0])
 	}
+	if err != nil {
+		return err
+	}
+	return c.finishWrite(c.do(request{method: http.MethodPost, path: memberPath(id) + ":transfer", isWrite: true}, nil))
 }
+
+// remove removes a member, and reports the partitions that are lost with it.
+func (c *cli) remove(args []string) error {
+	all, err := c.fetchMembers()
+	if err != nil {
+		return err
+	}
+	id, err := all.find(args[0])
+	if err != nil {
+		return err
+	}
+	if m := all.member(id); m.Error != "" && len(m.LostIfRemoved) > 0 { // first, in case the response is lost
+		c.stderr.printf("imdgo remove: without %s, these partitions lose their entries: %s\n", m.Name,
+			strings.Trim(fmt.Sprint(m.LostIfRemoved), "[]"))
+	}
+	return c.finishWrite(c.do(request{method: http.MethodDelete, path: memberPath(id), isWrite: true}, nil))
+}
+
+func memberPath(id string) string { return "/v1/members/" + url.PathEscape(id) }
 
 // recover recovers the cluster from the member at -addr, whose name the user must pass as a confirmation.
 func (c *cli) recover(args []string) error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -323,4 +324,37 @@ func TestEveryNameOfAMemberWorks(t *testing.T) {
 			do("recover cache-0")
 		})
 	}
+}
+
+// The partitions that the command names must be exactly those that restart empty.
+func TestRemoveNamesTheLostPartitions(t *testing.T) {
+	testtier.Standard(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithDataDirs(t.TempDir()),
+			imdgotest.WithCacheOptions(imdgo.WithReplicationFactor(1)))
+		n1 := c.Node("n1").Cache
+		m, err := imdgo.OpenPartitionedMap[int, int](n1, "m")
+		check(t, err)
+		check(t, m.Set(t.Context(), 1, 1))
+		time.Sleep(3 * time.Second)
+		c.Kill("n3")
+		time.Sleep(10 * time.Second)
+		api := admin.Handler(n1, admin.WithoutAuth()).ServeHTTP
+		_, out := runAgainst(t, api, "partitions")
+		if !regexp.MustCompile(`- +- +- +0 of 1 +n3\(unreachable\)`).MatchString(out) {
+			t.Errorf("imdgo partitions does not show what n3 holds:\n%s", out)
+		}
+
+		code, out := runAgainst(t, api, "remove n3")
+		time.Sleep(10 * time.Second)
+		want := "lose their entries:"
+		for _, p := range n1.Cluster().Partitions() {
+			if p.Lost > 0 {
+				want += fmt.Sprint(" ", p.ID)
+			}
+		}
+		if code != exitOK || !strings.HasSuffix(out, want+"\n") {
+			t.Errorf("got exit code %d and output %q, want 0 and %q", code, out, want)
+		}
+	})
 }
