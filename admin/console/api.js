@@ -63,12 +63,30 @@ export function call(action, { map, key }, options, value) {
 
 export const isMissing = problem => problem.type === 'imdgo:not-found'
 
-/** readEntry fetches an entry. Its value, the response's last field, is kept as text, because JavaScript would round large numbers. */
+const fromBase64 = text => Uint8Array.from(atob(text), c => c.charCodeAt(0))
+
+/** textOf returns the text that bytes encode, or undefined if they are not UTF-8 or hold control characters. */
+function textOf(octets) {
+  const text = new TextDecoder('utf-8', { ignoreBOM: true }).decode(octets)
+  return /\ufffd|(?![\t\r\n])\p{Cc}/u.test(text) ? undefined : text
+}
+
+/**
+ * readEntry fetches an entry. json is its value as JSON text, if it has that form; it is cut from the response, because JavaScript would round large numbers. octets holds a string or bytes, and is
+ * undefined for any other value that has a JSON form. view is the form that suits the value best.
+ */
 export async function readEntry(at, options = {}) {
-  const { json, text: all } = await call('get', at, options)
-  const text = 'value' in json ? all.slice(all.indexOf(',"value":') + 9, all.lastIndexOf('}')) : undefined
-  const octets = text === undefined ? Uint8Array.from(atob(json.stored), c => c.charCodeAt(0)) : new TextEncoder().encode(text)
-  return { version: json.version, text, octets, size: octets.length }
+  const { json: entry, text: all } = await call('get', at, options)
+  const { version, value } = entry
+  if (value === undefined) return { version, json: undefined, octets: fromBase64(entry.stored), view: 'hex' }
+  const json = all.slice(all.indexOf(',"value":') + 9, all.lastIndexOf('}'))
+  if (typeof value === 'string') return { version, json, octets: new TextEncoder().encode(value), view: 'json' }
+  const isBytes = /^\{"base64":"[A-Za-z0-9+/]*={0,2}"\}$/.test(json) && value.base64.length % 4 === 0
+  if (!isBytes) return { version, json, octets: undefined, view: 'json' }
+  const octets = fromBase64(value.base64)
+  const text = textOf(octets)
+  if (text === undefined) return { version, json, octets, view: 'hex' }
+  return { version, json: entry.text ? JSON.stringify(text) : json, octets, view: 'text' }
 }
 
 /** explain describes a failed write, and whether it may have been applied. */

@@ -91,34 +91,38 @@ function timeAxis() {
 
 const addressOf = id => id.split('/')[0]
 
-/** memberBands shows when each member was the leader, a follower, or unreachable. */
+/** samplesOf returns the highest sample at each time, among all incarnations at an address. */
+function samplesOf(name, address) {
+  const samples = new Map()
+  for (const id of scopesOf(name).filter(id => addressOf(id) === address)) {
+    const s = seriesOf(name, id)
+    s.timestamps.forEach((at, i) => samples.set(at, Math.max(s.mean[i], samples.get(at) ?? 0)))
+  }
+  return samples
+}
+
+/** rolesOf returns the role of an address at each of the times. Every member has a sample of its lag, but only a reachable one of its role. */
+function rolesOf(address, times) {
+  const leads = samplesOf('is_leader', address)
+  const lags = samplesOf('lag_entries', address)
+  let absence = 'not a member yet'
+  return times.map(at => {
+    if (!leads.has(at) && !lags.has(at)) return { at, kind: '', text: absence }
+    absence = leads.has(at) ? 'left' : 'removed'
+    if (!leads.has(at)) return { at, kind: 'unreachable', text: 'unreachable' }
+    return leads.get(at) > 0.5 ? { at, kind: 'led', text: 'leader' } : { at, kind: 'follows', text: 'follower' }
+  })
+}
+
+/** memberBands shows when each present or former member was the leader, a follower, unreachable, or gone. */
 export function memberBands() {
-  const { step } = range()
-  const all = [...new Set(scopesOf('is_leader').flatMap(id => seriesOf('is_leader', id).timestamps))].sort((a, b) => a - b)
+  const { step, seconds } = range()
+  const times = [...new Set(scopesOf('is_leader').flatMap(id => seriesOf('is_leader', id).timestamps))].sort((a, b) => a - b)
+  const recent = scopesOf('lag_entries').filter(id => seriesOf('lag_entries', id).timestamps.at(-1) > time() / 1000 - seconds)
+  const addresses = new Set([...data.members.map(m => m.node_id), ...recent].map(addressOf))
   return h(
     'div.bands',
-    data.members.map(m => {
-      const known = new Map()
-      for (const id of scopesOf('is_leader').filter(id => addressOf(id) === addressOf(m.node_id))) {
-        // Include the member's previous incarnations.
-        const s = seriesOf('is_leader', id)
-        s.timestamps.forEach((at, i) => known.set(at, Math.max(s.mean[i], known.get(at) ?? 0)))
-      }
-      const first = Math.min(...known.keys())
-      const segments = mergeSamples(
-        all.map(at =>
-          !known.has(at)
-            ? at < first
-              ? { at, kind: '', text: 'not a member yet' }
-              : { at, kind: 'unreachable', text: 'unreachable' }
-            : known.get(at) > 0.5
-              ? { at, kind: 'led', text: 'leader' }
-              : { at, kind: 'follows', text: 'follower' },
-        ),
-        step,
-      )
-      return [h('b', { key: m.node_id }, m.name), h('div.band', { key: m.node_id }, renderSegments(segments))]
-    }),
+    [...addresses].map(key => [h('b', { key }, nameOf(key)), h('div.band', { key }, renderSegments(mergeSamples(rolesOf(key, times), step)))]),
     h('span'),
     timeAxis(),
   )

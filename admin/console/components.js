@@ -1,8 +1,8 @@
 // Components shared by several pages.
 
-import { data, leader, quorum, scopesOf, self, seriesOf, time, valueAt, voters } from './data.js'
+import { data, hasLeader, leader, quorum, scopesOf, self, seriesOf, time, valueAt, voters } from './data.js'
 import { h, icon } from './dom.js'
-import { bytes, clock, int, percent, rate, duration, when } from './format.js'
+import { bytes, clock, int, percent, rate, duration, exactDuration, when } from './format.js'
 import { describe, detailsOf, omission } from './phrases.js'
 import { link, mapKey, mapTitle, selectedTime, rangeName, RANGES, state } from './state.js'
 
@@ -26,14 +26,17 @@ export const choice = (label, items, current, urlOf) =>
     items.map(([value, text]) => h('a', { href: urlOf(value), 'aria-current': value === current && 'true' }, text)),
   )
 
-/** afterCrash returns how many voters would remain, and how many partitions would be lost, if members crashed now. */
+/** afterCrash returns how many voters would remain, and how many partitions would lack too many replicas, if members crashed now. */
 export function afterCrash(members) {
-  const isGone = id => data.members.some(m => m.node_id === id && (m.error || members.includes(m)))
+  const remains = id => data.members.some(m => m.node_id === id && !m.error && !members.includes(m))
   return {
-    liveVoters: voters().filter(m => !isGone(m.node_id)).length,
-    lostPartitions: data.partitions.filter(p => p.replicas.every(isGone)).length,
+    liveVoters: voters().filter(m => remains(m.node_id)).length,
+    lostPartitions: data.partitions.filter(p => 2 * p.holders.filter(remains).length < p.holders.length).length, // see Survives in internal/placement
   }
 }
+
+/** partitionsOf names partitions by their IDs. */
+export const partitionsOf = ids => (ids.length > 1 ? 'Partitions ' : 'Partition ') + ids.join(', ')
 
 /** safeToStop returns the severity and text of a member's "Safe to stop" cell. */
 function safeToStop(m) {
@@ -103,9 +106,7 @@ export function memberTable(actions) {
           h(
             'td.nowrap',
             { class: isUnreachable && 'optional' },
-            isUnreachable
-              ? '–'
-              : [meter(m.used_bytes / data.status.budget_bytes), bytes(m.used_bytes), h('span.faint', ' of ' + bytes(data.status.budget_bytes))],
+            isUnreachable || !m.budget_bytes ? '–' : [meter(m.used_bytes / m.budget_bytes), bytes(m.used_bytes), h('span.faint', ' of ' + bytes(m.budget_bytes))],
           ),
           actions && [h('td.optional.extra', m.version), h('td.keep.wide.num', actions(m))],
         )
@@ -144,10 +145,10 @@ export const sortedMaps = (by = 'bytes') => {
 /** isAtLimit reports whether a map is within 2 % of one of its limits. */
 export const isAtLimit = m => (m.max_entries > 0 && m.entries > 0.98 * m.max_entries) || (m.max_bytes > 0 && m.bytes > 0.98 * m.max_bytes)
 export const limitsOf = m => [m.max_entries && int(m.max_entries) + ' entries', m.max_bytes && bytes(m.max_bytes)].filter(Boolean).join(', ')
-export const ttlOf = m => (m.ttl_ms ? duration(m.ttl_ms / 1000) : 'none')
+export const ttlOf = m => (m.ttl_ms ? exactDuration(m.ttl_ms) : 'none')
 /** lifetimeOf returns how many milliseconds an unused new entry lives, or 0 if it never expires. */
 export const lifetimeOf = m => m.ttl_ms || m.max_idle_ms
-export const expiryOf = m => [m.ttl_ms && ttlOf(m), m.max_idle_ms && duration(m.max_idle_ms / 1000) + ' idle'].filter(Boolean).join(', ') || 'none'
+export const expiryOf = m => [m.ttl_ms && ttlOf(m), m.max_idle_ms && exactDuration(m.max_idle_ms) + ' idle'].filter(Boolean).join(', ') || 'none'
 
 /** mapTable renders the maps. Clicking a heading sorts them. */
 export function mapTable(selected) {
@@ -200,7 +201,7 @@ export function mapTable(selected) {
 export const levelOf = e => (e.level === 'error' ? 'bad' : e.level === 'warn' && !e.details?.actor ? 'warn' : 'info')
 
 /** eventRow renders an event, or a group of identical ones. Without details, it takes one line. */
-export function eventRow(group, details) {
+export function eventRow(group, details, id) {
   const [e, ...more] = group
   const level = levelOf(e)
   const [subject, text] = describe(e)
@@ -210,7 +211,7 @@ export function eventRow(group, details) {
     omitted && h('li.omitted', { key: 'after ' + key }, omitted),
     h(
       'li',
-      { key, class: Math.abs(e.at - Number(state.q.at)) < 3000 && 'near' },
+      { key, id, class: Math.abs(e.at - Number(state.q.at)) < 3000 && 'near' },
       h('time', { title: clock(e.at) }, when(e.at, time())),
       h('span', { class: level }, icon(ICONS[level], { info: 'note', warn: 'warning', bad: 'error' }[level])),
       h('span.what', { title: e.text }, h('b', subject), text, more.length > 0 && h('span.faint', ` (${more.length + 1} times)`)),
@@ -243,8 +244,10 @@ export function rangeBar(title) {
   )
 }
 
-export const emptyState = () =>
-  h(
+/** emptyState replaces a page's maps if there are none. */
+export function emptyState() {
+  if (!hasLeader()) return h('div.empty', h('h1', 'No maps are known'), h('p', 'This member has no leader, so it cannot tell what the cluster stores.'))
+  return h(
     'div.empty',
     h('h1', 'Nothing is stored yet'),
     h('p', 'The cluster is ready. A map appears here when a program opens it and writes to it:'),
@@ -254,3 +257,4 @@ export const emptyState = () =>
       'sessions, err := imdgo.OpenMap[string, Session](cache, "sessions",\n    imdgo.TTL(30*time.Minute))\nerr = sessions.Set(ctx, "s-1", Session{User: "Ada"})',
     ),
   )
+}

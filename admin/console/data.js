@@ -73,9 +73,26 @@ async function update() {
     })
     lastResponse = performance.now()
   } catch (e) {
-    const needsToken = e.status === 401 || e.type === 'imdgo:unauthorized' || e.type === 'imdgo:forbidden'
-    data.authError = needsToken ? { problem: e, token } : null
-    data.lost = needsToken ? null : { reason: e.message, isAnswer: e.type !== undefined }
+    if (token !== getToken()) return update() // the user has entered another token meanwhile
+    fail(e)
+  }
+}
+
+/** fail records why a poll has failed. */
+function fail(e) {
+  const needsToken = e.status === 401 || e.type === 'imdgo:unauthorized' || e.type === 'imdgo:forbidden'
+  data.authError = needsToken ? { problem: e, token: getToken() } : null
+  data.lost = needsToken ? null : { reason: e.message, isAnswer: e.type !== undefined }
+}
+
+/** pollPaused fetches the series up to the pause, if the user has selected another range since. It never throws. */
+export async function pollPaused() {
+  if (!data.status || loadedRange === range()) return
+  try {
+    await pollSeries(state.paused / 1000)
+    data.lost = null
+  } catch (e) {
+    fail(e)
   }
 }
 
@@ -108,6 +125,17 @@ async function pollSeries(now) {
   }
 }
 
+/** nearest returns the bounds of the count events that are closest to a time, or of the newest ones if at is 0. events must be sorted, newest first. */
+export function nearest(events, at, count) {
+  let from = 0
+  let to = events.length
+  while (to - from > count) {
+    if (at && events[from].at - at > at - events[to - 1].at) from++
+    else to--
+  }
+  return [from, to]
+}
+
 const emptySeries = { timestamps: [], min: [], mean: [], max: [] }
 
 /** seriesOf returns a metric's series for the cluster, or for the member or map that scope names. */
@@ -134,3 +162,7 @@ export const self = () => data.members.find(m => m.node_id === data.status.node_
 export const leader = () => data.members.find(m => m.role === 'leader' && !m.error)
 export const voters = () => data.members.filter(m => m.role !== 'non-voter')
 export const quorum = () => Math.floor(voters().length / 2) + 1
+export const isReachable = id => data.members.some(m => m.node_id === id && !m.error)
+
+/** hasLeader reports whether the member follows a leader. Otherwise, what it knows about the others is old or missing. */
+export const hasLeader = () => data.status.leader !== '' && !!leader()

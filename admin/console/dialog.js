@@ -3,7 +3,7 @@
 import { explain } from './api.js'
 import { poll } from './data.js'
 import { $, h, patch } from './dom.js'
-import { markSpaces } from './format.js'
+import { markSpaces, visible } from './format.js'
 import { redraw } from './redraw.js'
 
 let timer
@@ -28,10 +28,10 @@ function open(...content) {
 
 /**
  * confirm explains the consequences of an action, and runs it if the user agrees. If word is set, the action is irreversible and the user must type that word. act performs the action and returns
- * the success message. fields are additional dialog elements.
+ * the success message. If it throws an error with the property button, that becomes the label for the next try. fields are additional dialog elements.
  */
 export function confirm({ title, text, word, fields, button, danger, act }) {
-  const isRight = () => !word || markSpaces($('#word').value).normalize() === word.normalize()
+  const isRight = () => !word || [markSpaces, visible].some(mark => mark($('#word').value).normalize() === word.normalize())
   open(
     h('h2', title),
     text.map(t => t && h('p', t)),
@@ -74,6 +74,7 @@ export function confirm({ title, text, word, fields, button, danger, act }) {
     } catch (e) {
       if (!submit.isConnected || !$('#dialog').open) toast(explain(e))
       else patch($('#dialog [role=alert]'), explain(e))
+      button = e.button ?? button
       submit.textContent = button
       submit.disabled = false
     }

@@ -1,22 +1,22 @@
 // The forms that edit and create an entry. Another client may write the entry at any time, so a save is conditional on the version that the user saw.
 
-import { call, explain, isMissing, readEntry } from './api.js'
+import { call, explain, isMissing, readEntry, sentence } from './api.js'
 import { leader } from './data.js'
-import { toast } from './dialog.js'
+import { confirm, toast } from './dialog.js'
 import { $, h } from './dom.js'
 import { parseDuration, versionText } from './format.js'
 import { colored, syntaxError, hex, indent } from './json.js'
-import { expiryOf, ttlOf } from './components.js'
+import { ttlOf } from './components.js'
 import { redraw } from './redraw.js'
 import { entryParams, go, state } from './state.js'
 
-const edits = new Map() // the open editors by the id of their entry: { version, text, error, conflict, isSaving }
+const edits = new Map() // the open editors by the id of their entry: { version, text, ttl, deadline, loss, error, conflict, isSaving }
 let creation = {} // the form for a new entry: { error, isSaving }
 
 export const isEditing = entry => edits.has(entry.id)
 
 export function startEdit(entry) {
-  edits.set(entry.id, { version: entry.version, text: indent(entry.text), error: '' })
+  edits.set(entry.id, { version: entry.version, text: indent(entry.json), ttl: '', error: '' })
   redraw()
   setTimeout(() => $('#value')?.focus())
 }
@@ -47,15 +47,17 @@ const keyField = m =>
     value: '',
   })
 
-const ttlField = (key, m, keepsTTL) =>
+/** ttlField renders the expiry, which a map with MaxIdle does not let anyone choose. */
+const ttlField = (key, m, keepsTTL, text, oninput) =>
+  !m.max_idle_ms &&
   h(
     'div.form',
     { key },
     h('label', { for: 'new-ttl' }, 'Expires in'),
-    h('input', { id: 'new-ttl', placeholder: keepsTTL ? 'unchanged' : defaultTTL(m), autocomplete: 'off', value: '' }),
+    h('input', { id: 'new-ttl', placeholder: keepsTTL ? 'unchanged' : defaultTTL(m), autocomplete: 'off', value: text, oninput }),
   )
 
-const defaultTTL = m => (m.ttl_ms ? ttlOf(m) + ' (map default)' : m.max_idle_ms ? expiryOf(m) : 'never')
+const defaultTTL = m => (m.ttl_ms ? ttlOf(m) + ' (map default)' : 'never')
 
 /** progress renders the state of a form's last save. */
 const progress = form => [
@@ -63,17 +65,24 @@ const progress = form => [
   h('p.dim', { role: 'status' }, form.isSaving && (leader() ? 'Saving…' : 'Saving… The cluster has no leader, so the member is waiting for one.')),
 ]
 
+/** lossOf says why the entry of an edit is missing. It decides once, because a deleted entry's expiry passes too. */
+const lossOf = edit => (edit.loss ??= performance.now() >= edit.deadline ? 'The entry has expired.' : 'The entry was deleted or evicted.')
+
 /** editor renders the form for an entry that is being edited. changed is called after a write. */
 export function editor(entry, m, changed) {
   const edit = edits.get(entry.id)
   const { conflict, isSaving: disabled } = edit
-  const version = conflict ? conflict.version : edit.version
+  if (entry.version) edit.deadline = entry.deadline
+  if (entry.version && conflict?.version !== null) edit.loss = undefined
   const isOutdated = entry.version !== undefined && entry.version !== edit.version
-  const keepsTTL = !!version && !m.max_idle_ms // with MaxIdle, a write counts as a use
+  const keepsTTL = !!(conflict ?? edit).version && !m.max_idle_ms // with MaxIdle, a write counts as a use
   const save = () =>
     submit(edit, async () => {
+      // A program may rewrite the entry faster than the user can read it, so overwriting applies to its latest version.
+      if (conflict?.version) edit.conflict = await readConflict(entry.at)
+      if (conflict?.version && !edit.conflict.version) return // a deleted entry must not return unasked
       try {
-        await put(entry.at, version, keepsTTL)
+        await put(entry.at, (edit.conflict ?? edit).version, keepsTTL)
       } catch (e) {
         if (e.status !== 412) throw e
         edit.conflict = await readConflict(entry.at)
@@ -87,20 +96,22 @@ export function editor(entry, m, changed) {
         h('b', 'Not saved.'),
         conflict.version
           ? ` Another client wrote version ${versionText(conflict.version)} after you opened version ${versionText(edit.version)}. Your edits are preserved below.`
-          : ' Another client deleted the entry. Your edits are preserved below.',
+          : ` ${lossOf(edit)} Your edits are preserved below.`,
       ]
     : entry.isMissing
-      ? 'The entry no longer exists.'
+      ? lossOf(edit)
       : isOutdated
         ? `Another client changed this entry to version ${versionText(entry.version)}. You are editing version ${versionText(edit.version)}.`
         : `Saving succeeds only if the entry is still at version ${versionText(edit.version)}.`
   return [
     h('p.note', { class: conflict ? 'bad' : isOutdated && 'warn', role: 'status' }, note),
-    conflict?.version && [h('h3', 'Current value'), h('pre.value', { tabindex: 0 }, conflict.text ? colored(conflict.text) : hex(conflict.octets)), h('h3', 'Your value')],
+    conflict?.version && [h('h3', 'Current value'), h('pre.value', { tabindex: 0 }, conflict.json ? colored(conflict.json) : hex(conflict.octets)), h('h3', 'Your value')],
     field(entry.id, edit.text, e => {
       edit.text = e.target.value
     }),
-    ttlField(entry.id + ' ttl', m, keepsTTL),
+    ttlField(entry.id + ' ttl', m, keepsTTL, edit.ttl, e => {
+      edit.ttl = e.target.value
+    }),
     progress(edit),
     h(
       'div.actions',
@@ -116,7 +127,8 @@ export function editor(entry, m, changed) {
 }
 
 /** creator renders the form for a new entry. changed is called after a write. */
-export function creator(m, changed) {
+export function creator(m, { blocker, warning } = {}, changed) {
+  if (blocker) return h('p.note', 'You cannot add an entry to this map. ', sentence(blocker))
   if (!$('#new-key')) creation = {}
   const form = creation
   const save = async () => {
@@ -127,21 +139,24 @@ export function creator(m, changed) {
     } catch (e) {
       throw e.status === 412 ? new Error('Not saved: the key already exists.') : e
     }
-    toast('Saved.')
     if (keyInput.isConnected) go('entries', entryParams(m, state.q.prefix, { key }))
     changed()
+    return warning ? 'Saved, but your program may not see the entry.' : 'Saved.'
   }
   return h(
     'form',
     {
       onsubmit: event => {
         event.preventDefault()
-        submit(form, save)
+        const key = $('#new-key').value
+        if (key.trim()) submit(form, async () => toast(await save()))
+        else confirm({ title: 'Save with a blank key?', text: [key ? 'The key consists only of white space.' : 'The key is empty.'], button: 'Save', act: save })
       },
     },
+    h('div', warning && h('p.note.warn', sentence(warning))),
     h('div.form', h('label', { for: 'new-key' }, 'Key'), keyField(m)),
     field('new', ''),
-    ttlField('new ttl', m, false),
+    ttlField('new ttl', m, false, ''),
     h('p.faint', 'The value must be a quoted string, a number, true or false.'),
     progress(form),
     h('div.actions', h('button.button.primary', { disabled: form.isSaving }, 'Save')),
@@ -170,7 +185,7 @@ async function put(at, version, keepsTTL) {
   const text = $('#value').value
   const invalid = syntaxError(text)
   if (invalid) throw new Error('Not saved: invalid JSON: ' + invalid)
-  const ttl = $('#new-ttl').value.trim()
+  const ttl = $('#new-ttl')?.value.trim() ?? ''
   let ms = parseDuration(ttl)
   if (ttl && ms === undefined) throw new Error(`Not saved: “${ttl}” is not a duration. Enter a duration such as 30 min, or never.`)
   if (!ttl && keepsTTL) ms = await remainingTTL(at)

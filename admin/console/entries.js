@@ -13,7 +13,11 @@ const PAGE_SIZE = 100
 // The displayed keys. They are fetched once per visit, and reloaded on request.
 let list = { entries: [] }
 
-const selectedMap = () => (state.q.map === undefined ? sortedMaps()[0] : data.maps.find(m => m.name === mapOf(state.q.map)))
+/** selectedMap returns the map in the URL. If there is none, it puts the largest one there, so that it stays selected when another outgrows it. */
+function selectedMap() {
+  if (state.q.map === undefined) replace('entries', { ...state.q, map: mapKey(sortedMaps()[0].name) })
+  return data.maps.find(m => m.name === mapOf(state.q.map))
+}
 
 /** load fetches up to count more keys, and shows them after those in kept. */
 async function load(l, count = PAGE_SIZE, kept = l.entries) {
@@ -24,12 +28,14 @@ async function load(l, count = PAGE_SIZE, kept = l.entries) {
   try {
     while (!page.done && found.length < count) {
       const limit = Math.min(count - found.length, PAGE_SIZE)
+      const isFirst = !page.cursor
       page = (await call('list', { map: l.map, key: l.prefix }, { limit, cursor: page.cursor })).json
       if (l !== list) return // superseded by another list
-      found.push(...page.entries.map(e => ({ ...e, key: e.key_escaped ?? e.key })))
+      if (isFirst) l.creation = { blocker: page.create_blocker, warning: page.create_warning }
+      found.push(...page.entries.map(e => ({ ...e, key: e.key_escaped ?? e.key, order: e.key })))
     }
     for (const e of found) e.expiry = e.ttl_ms === null ? 0 : serverTime() + e.ttl_ms
-    l.entries = [...kept, ...found].sort((a, b) => (a.key < b.key ? -1 : 1))
+    l.entries = [...kept, ...found].sort((a, b) => (a.order < b.order ? -1 : 1))
     Object.assign(l, { cursor: page.cursor, done: page.done, at: time(), error: '' })
   } catch (e) {
     l.error = explain(e)
@@ -107,7 +113,7 @@ export function entries() {
             spellcheck: 'false',
             oninput: search,
           }),
-          hasRole('write') && !m.invalidation && h('a.button', { href: link('entries', { map: mapKey(m.name), prefix, new: 1 }) }, 'New'),
+          hasRole('write') && list.creation && !list.creation.blocker && h('a.button', { href: link('entries', { map: mapKey(m.name), prefix, new: 1 }) }, 'New'),
         ),
         h('p.faint', { role: 'status' }, summary(m, prefix)),
         list.error && h('p.bad', list.error),
@@ -120,7 +126,7 @@ export function entries() {
             h('span.faint', 'Type a longer prefix to narrow the list.'),
           ),
       ),
-      h('section.surface.entry', detail(m, reload)),
+      h('section.surface.entry', detail(m, list.creation, reload)),
     ),
   ]
 }

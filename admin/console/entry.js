@@ -5,7 +5,7 @@ import { data, serverTime } from './data.js'
 import { confirm, toast } from './dialog.js'
 import { $, h } from './dom.js'
 import { creator, editor, isEditing, startEdit } from './editor.js'
-import { bytes, clock, parseDuration, duration, versionText } from './format.js'
+import { bytes, clock, parseDuration, duration, exactDuration, versionText } from './format.js'
 import { invalidateKey } from './invalidate.js'
 import { colored, hex } from './json.js'
 import { choice, hasRole, ttlOf } from './components.js'
@@ -15,16 +15,18 @@ import { keyTitle, link, mapKey, mapTitle, state } from './state.js'
 const MAX_DISPLAYED = 4096 // bytes
 const MAX_EDITABLE = 65536 // bytes; longer values are impractical in a text field
 
-let entry = {} // the displayed entry: { id, at, checked, version, expiry, blocker, size, text, octets, error, isMissing }
+let entry = {} // the displayed entry: { id, at, checked, expiry, deadline, blocker, error, isMissing }, and the result of readEntry
 
 /** refresh polls the version once a second, and fetches the value only if the version has changed. */
 async function refresh(e) {
   if (performance.now() - e.checked < 900) return
-  e.checked = performance.now()
+  const start = performance.now()
+  e.checked = start
   try {
     const { version, ttl_ms, edit_blocker: blocker } = (await call('get', e.at, { format: 'none' })).json
     const found = version === e.version || data.status.values_hidden ? { version } : await readEntry(e.at)
-    Object.assign(e, found, { expiry: ttl_ms === null ? 0 : serverTime() + ttl_ms, blocker, isMissing: false, error: '' })
+    const deadline = start + (ttl_ms ?? Infinity) // the expiry on the clock of performance.now(), which is finer
+    Object.assign(e, found, { expiry: ttl_ms === null ? 0 : serverTime() + ttl_ms, deadline, blocker, isMissing: false, error: '' })
   } catch (problem) {
     e.isMissing = isMissing(problem)
     e.error = e.isMissing ? '' : explain(problem)
@@ -33,10 +35,10 @@ async function refresh(e) {
   if (e === entry) redraw()
 }
 
-/** detail renders the selected entry. changed is called after a write, to reload the keys. */
-export function detail(m, changed) {
+/** detail renders the selected entry. creation holds what the member has said about new keys. changed is called after a write, to reload the keys. */
+export function detail(m, creation, changed) {
   const back = h('a.button.quiet.back', { href: link('entries', { map: mapKey(m.name), prefix: state.q.prefix }) }, '‹ Keys')
-  if (state.q.new !== undefined) return [back, h('h2', 'New entry'), creator(m, changed)]
+  if (state.q.new !== undefined) return [back, h('h2', 'New entry'), creator(m, creation, changed)]
   if (state.q.key === undefined) return h('p.dim', 'Select a key to see its value, version and expiry.')
   const at = { map: m.name, key: state.q.key }
   const id = JSON.stringify(at)
@@ -56,7 +58,7 @@ export function detail(m, changed) {
       h('dd', e.expiry ? [clock(e.expiry), ', in ', h('b', duration(Math.max(remaining, 0)))] : 'never'),
       h('dt', 'Version'),
       h('dd', versionText(e.version)),
-      e.size >= 0 && [h('dt', 'Size'), h('dd', bytes(e.size), e.text !== undefined && ' as JSON')],
+      e.view && [h('dt', 'Size'), h('dd', bytes(contentOf(e).length), !e.octets && ' as JSON')],
     ),
     m.invalidation
       ? h('p.note', 'This entry only tracks a value that a member keeps in its own process.')
@@ -74,10 +76,11 @@ function actions(e, m, changed) {
   const blocker = editBlocker(e)
   return [
     showsValue && blocker && h('p.faint.blocker', 'You cannot edit this entry. ', blocker),
+    m.max_idle_ms > 0 && h('p.faint', 'You cannot change the expiry, because the map has MaxIdle.'),
     h(
       'div.actions',
       showsValue && !blocker && h('button.button', { onclick: () => startEdit(e) }, 'Edit'),
-      h('button.button', { onclick: () => expire(m, e.at, changed) }, 'Change expiry…'),
+      !m.max_idle_ms && h('button.button', { onclick: () => expire(m, e.at, changed) }, 'Change expiry…'),
       h('button.button.quiet.right', { onclick: () => remove(e, changed) }, 'Delete…'),
     ),
   ]
@@ -86,41 +89,37 @@ function actions(e, m, changed) {
 /** editBlocker returns the reason why an entry cannot be edited, or ''. */
 function editBlocker(e) {
   if (e.blocker) return sentence(e.blocker)
-  if (e.text === undefined) return 'Its value has no JSON form.'
-  return e.size > MAX_EDITABLE ? 'Its value is too long for a text field.' : ''
+  if (e.json === undefined) return 'Its value has no JSON form.'
+  return e.json.length > MAX_EDITABLE ? 'Its value is too long for a text field.' : ''
 }
 
+/** contentOf returns the bytes of a string or a byte slice, and the JSON of any other value. */
+const contentOf = e => e.octets ?? new TextEncoder().encode(e.json)
+
+const decode = octets => new TextDecoder('utf-8', { ignoreBOM: true }).decode(octets)
+
 function value(e) {
-  const as = e.text === undefined ? 'hex' : (state.q.as ?? 'json')
-  const part = e.octets.subarray(0, as === 'hex' ? MAX_DISPLAYED / 8 : MAX_DISPLAYED)
-  const isLong = part.length < e.octets.length
-  const text = as === 'hex' ? hex(part) : as === 'text' || isLong ? new TextDecoder().decode(part) : colored(e.text)
+  const views = [e.json !== undefined && ['json', 'JSON'], e.json !== undefined && ['text', 'Text'], e.octets && ['hex', 'Bytes']].filter(Boolean)
+  const as = views.some(([view]) => view === state.q.as) ? state.q.as : e.view
+  const all = as === 'json' ? new TextEncoder().encode(e.json) : contentOf(e)
+  const format = as === 'hex' ? hex : decode
+  const part = all.subarray(0, as === 'hex' ? MAX_DISPLAYED / 8 : MAX_DISPLAYED)
+  const isLong = part.length < all.length
   return [
     h(
       'div.bar',
-      choice(
-        'Show the value as',
-        e.text === undefined
-          ? [['hex', 'Bytes']]
-          : [
-              ['json', 'JSON'],
-              ['text', 'Text'],
-              ['hex', 'Bytes'],
-            ],
-        as,
-        k => link('entries', { ...state.q, as: k }),
-      ),
-      h('button.button.right', { onclick: () => copy(e) }, 'Copy'),
+      choice('Show the value as', views, as, k => link('entries', { ...state.q, as: k })),
+      h('button.button.right', { onclick: () => copy(format(all)) }, 'Copy'),
       h('button.button', { onclick: () => download(e) }, 'Download'),
     ),
-    isLong && h('p.note', `Showing the first ${bytes(part.length)} of ${bytes(e.octets.length)}. Download the value to see the rest.`),
-    h('pre.value', { tabindex: 0, 'aria-label': 'Value' }, text),
+    isLong && h('p.note', `Showing the first ${bytes(part.length)} of ${bytes(all.length)}. Download the value to see the rest.`),
+    h('pre.value', { tabindex: 0, 'aria-label': 'Value' }, as === 'json' && !isLong ? colored(e.json) : format(part)),
   ]
 }
 
-async function copy(e) {
+async function copy(text) {
   try {
-    await navigator.clipboard.writeText(e.text ?? hex(e.octets))
+    await navigator.clipboard.writeText(text)
     toast('Copied.')
   } catch {
     toast('The browser blocked the copy. Select the text and copy it.')
@@ -128,31 +127,37 @@ async function copy(e) {
 }
 
 function download(e) {
-  const url = URL.createObjectURL(new Blob([e.octets]))
+  const url = URL.createObjectURL(new Blob([contentOf(e)]))
   Object.assign(document.createElement('a'), {
     href: url,
-    download: (state.q.key || 'value').replace(/[^\w.-]+/g, '_') + (e.text === undefined ? '' : '.json'),
+    download: (state.q.key || 'value').replace(/[^\w.-]+/g, '_') + (e.octets ? '' : '.json'),
   }).click()
   setTimeout(() => URL.revokeObjectURL(url), 1000)
 }
 
-const remove = ({ at, version }, changed) =>
+/** remove deletes only the version that the user saw. A program may rewrite the entry faster than anyone can confirm, so a second try has no condition. */
+function remove({ at, version }, changed) {
+  let condition = { if_version: version }
   confirm({
-    // Delete only the version that the user saw.
     title: 'Delete this entry?',
-    text: [
-      h('span.subject', h('b.mono', keyTitle(at.key)), ' in ', h('b', mapTitle(at.map))),
-      'If another client has changed the entry, it is not deleted.',
-    ],
+    text: [h('span.subject', h('b.mono', keyTitle(at.key)), ' in ', h('b', mapTitle(at.map))), 'If another client has changed the entry, you are asked again.'],
     button: 'Delete',
     danger: true,
     async act() {
-      await call('delete', at, { if_version: version })
+      try {
+        await call('delete', at, condition)
+      } catch (e) {
+        if (e.status !== 412) throw e
+        if (e.version === '0') throw new Error('The entry no longer exists.')
+        condition = {}
+        throw Object.assign(new Error('Not deleted: another client has changed the entry.'), { button: 'Delete anyway' })
+      }
       entry.checked = 0
       changed()
       return 'Deleted.'
     },
   })
+}
 
 const expire = (m, at, changed) =>
   confirm({
@@ -167,6 +172,6 @@ const expire = (m, at, changed) =>
       await call('expire', at, { ttl_ms: ms })
       entry.checked = 0
       changed()
-      return ms ? `The entry expires in ${duration(ms / 1000)}.` : 'The entry never expires.'
+      return ms ? `The entry expires in ${exactDuration(ms)}.` : 'The entry never expires.'
     },
   })

@@ -20,8 +20,22 @@ export const percent = n => (n < 100 ? Math.min(n, 99.9) : n).toFixed(1) + NBSP 
 /** markSpaces replaces the spaces that a browser would collapse. */
 export const markSpaces = text => text.replace(/^ +| +$| {2,}/g, spaces => '␣'.repeat(spaces.length))
 
-/** visible tells apart keys and names that would look the same. The server escapes only what Unicode calls unprintable. */
-export const visible = name => markSpaces(name.replace(/[\p{Default_Ignorable_Code_Point}\u2800␣]/gu, escaped))
+/** visible tells apart texts that would look the same. It marks each invisible character, and whatever could pass for such a mark. */
+export const visible = text => markSpaces(text.replace(/[\p{C}\p{Default_Ignorable_Code_Point}\u2800␣]|(?! )\p{Z}|\\(?=u[0-9a-f]{4})/gu, escaped))
+
+const ESCAPED = 'escaped:'
+
+/** readableName returns a key or a map's name for display. The server percent-encodes all of it for one unprintable character, so this reverses that, unless it is not text. */
+export function readableName(name) {
+  if (!name.startsWith(ESCAPED)) return visible(name)
+  try {
+    const text = decodeURIComponent(name.slice(ESCAPED.length))
+    const isUnprintable = /\p{C}|(?! )\p{Z}|\ufffd|^ | $/u.test(text)
+    return visible(isUnprintable && !text.startsWith(ESCAPED) ? text : name)
+  } catch {
+    return visible(name) // not UTF-8
+  }
+}
 
 export function bytes(n) {
   if (n < 1024) return int(n) + NBSP + 'B'
@@ -40,6 +54,14 @@ export function duration(s) {
   if (s < 600) return Math.floor(s / 60) + NBSP + 'min' + (Math.floor(s % 60) ? NBSP + Math.floor(s % 60) + NBSP + 's' : '')
   if (s < 7200) return Math.floor(s / 60) + NBSP + 'min'
   return s < 172800 ? Math.floor(s / 3600) + NBSP + 'h' : Math.floor(s / 86400) + NBSP + 'days'
+}
+
+const UNITS = Object.entries({ days: 864e5, h: 36e5, min: 6e4, s: 1e3, ms: 1 })
+
+/** exactDuration formats a setting in milliseconds without rounding, so that parseDuration reverses it. */
+export function exactDuration(ms) {
+  const [unit, size] = UNITS.find(([unit, size]) => ms % size === 0 && (unit !== 'days' || ms > size))
+  return ms / size + NBSP + unit
 }
 
 export const zone = { local: false }

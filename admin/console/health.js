@@ -1,9 +1,9 @@
 import { explain, post, request, sentence } from './api.js'
-import { data, leader, quorum, nameOf, self, voters } from './data.js'
+import { data, hasLeader, isReachable, leader, quorum, nameOf, self, serverTime, voters } from './data.js'
 import { confirm } from './dialog.js'
 import { h, icon } from './dom.js'
-import { int, percent, duration } from './format.js'
-import { afterCrash, GUIDE, pageHeader, hasRole, ICONS } from './components.js'
+import { int, percent, duration, when } from './format.js'
+import { afterCrash, GUIDE, pageHeader, hasRole, ICONS, partitionsOf } from './components.js'
 import { redraw } from './redraw.js'
 
 const stopped = new Set() // the members selected for the what-if analysis
@@ -11,11 +11,11 @@ const stopped = new Set() // the members selected for the what-if analysis
 /** CHECKS lists the title of each check, the subject of the problems that fail it, and its text when it passes. */
 const CHECKS = [
   ['Quorum', 'quorum', () => `${voters().filter(m => !m.error).length} of ${voters().length} voters are reachable (quorum: ${quorum()})`],
-  ['Leader', 'leader', () => (leader() ? leader().name : 'none')],
+  ['Leader', 'leader', () => leader().name],
   ['Members', 'members', () => 'all reachable'],
   ['Replicas', 'replicas', () => `at most ${int(Math.max(100, ...data.members.filter(m => !m.error).map(m => m.lag_entries)))} log entries behind`],
   ['Partitions', 'partitions', () => (data.partitions.length ? 'all fully replicated' : 'not used')],
-  ['Memory', 'memory', () => percent((100 * data.status.used_bytes) / data.status.budget_bytes) + ' of the budget is used'],
+  ['Memory', 'memory', () => `at most ${percent(100 * Math.max(0, ...data.members.map(m => (m.budget_bytes ? m.used_bytes / m.budget_bytes : 0))))} of a member’s budget is used`],
   ['Disk', 'disk', () => 'no errors'],
   ['Clocks', 'clock', () => 'at most ' + duration(Math.max(0.001, ...data.members.map(m => Math.abs(m.clock_offset_seconds)))) + ' apart'],
   ['Releases', 'version', () => 'all ' + data.status.version],
@@ -30,11 +30,9 @@ export function health() {
   if (isQuorumLost) failing.add('leader')
   const passed = CHECKS.filter(([, subject]) => !failing.has(subject))
   const isPartial = data.members.some(m => m.error)
+  const count = data.problems.length
   return [
-    pageHeader(
-      'Health',
-      data.problems.length ? `${data.problems.length} ${data.problems.length > 1 ? 'problems need' : 'problem needs'} attention.` : 'All checks passed.',
-    ),
+    pageHeader('Health', count ? `${count} ${count > 1 ? 'problems need' : 'problem needs'} attention.` : hasLeader() ? 'All checks passed.' : 'There is no leader.'),
     isQuorumLost && recovery(),
     h(
       'section',
@@ -81,8 +79,8 @@ export function health() {
 
 /** passedRow renders a check without problems. Without a leader, a member has no information about the others. */
 function passedRow(title, found, isPartial) {
-  const needsOthers = /Replicas|Partitions|Clocks|Releases|Settings/.test(title)
-  const isKnown = leader() || !needsOthers
+  const needsOthers = /Replicas|Partitions|Memory|Clocks|Releases|Settings/.test(title)
+  const isKnown = hasLeader()
   return h(
     'tr',
     { key: title },
@@ -103,12 +101,15 @@ const problemRow = p =>
 
 function outcome() {
   const lostMembers = data.members.filter(m => m.error || stopped.has(m.node_id))
+  if (!data.members.length) return h('p.dim', 'This member knows no members yet.')
   if (!lostMembers.length) return h('p.dim', 'Select one or more members.')
   const liveMembers = data.members.length - lostMembers.length
   const selected = lostMembers.filter(m => !m.error)
   const { liveVoters, lostPartitions: lost } = afterCrash(selected)
   // The Members page calls this member safe to stop, because it hands over its vote and its partitions first.
   const graceful = selected.length === 1 && selected[0].safe_to_stop && `if ${selected[0].name} shuts down gracefully`
+  const isDurable = lostMembers.every(m => m.durable)
+  const partitionsFate = `${lost} of ${data.partitions.length} partitions ${isDurable ? 'are unavailable until their members are back' : 'lose their entries'}`
   const writes = liveVoters >= quorum()
   const rows = [
     writes
@@ -119,12 +120,16 @@ function outcome() {
         ? ['warn', 'Writes', `Writes continue ${graceful}. If it crashes, writes fail until it is back.`]
         : ['bad', 'Writes', `Writes fail if these members stop at the same time: ${liveVoters} of ${voters().length} voters would remain (quorum: ${quorum()}).`],
     liveMembers ? ['ok', 'Reads', 'Reads continue on the remaining members.'] : ['bad', 'Reads', 'Reads fail, because no member remains.'],
-    liveMembers ? ['ok', 'Entries', 'The other members keep the entries of replicated maps.'] : ['bad', 'Entries', 'Lost, unless the members have data directories.'],
+    liveMembers
+      ? ['ok', 'Entries', 'The other members keep the entries of replicated maps.']
+      : isDurable
+        ? ['ok', 'Entries', 'The entries stay in the data directories.']
+        : ['bad', 'Entries', 'Lost, because not all members have data directories.'],
     data.partitions.length &&
       (lost
         ? graceful && !afterCrash([]).lostPartitions
-          ? ['warn', 'Partitioned maps', `All partitions keep a replica ${graceful}. If it crashes without a data directory, ${lost} lose their entries.`]
-          : ['bad', 'Partitioned maps', `${lost} partitions lose all their replicas if these members stop at the same time without data directories.`]
+          ? ['warn', 'Partitioned maps', `All partitions keep a replica ${graceful}. If it crashes, ${partitionsFate}.`]
+          : ['bad', 'Partitioned maps', `If these members stop at the same time, ${partitionsFate}.`]
         : ['ok', 'Partitioned maps', 'All partitions keep a replica.']),
   ].filter(Boolean)
   return h(
@@ -176,7 +181,7 @@ function recovery() {
 }
 
 function recover(me) {
-  const lostPartitions = data.partitions.filter(p => !p.replicas.includes(me.node_id)).length
+  const lostPartitions = data.partitions.filter(p => !p.holders.some(isReachable)).map(p => p.id)
   confirm({
     title: `Rebuild the cluster from the data on ${me.name}, without the missing voters?`,
     word: me.name,
@@ -186,7 +191,7 @@ function recover(me) {
       'It bootstraps a new cluster from its entries, and accepts writes immediately. The missing members discard their own entries when they return.',
       [
         'Writes that only the missing members had stored are lost.',
-        lostPartitions > 0 && h('b', ` ${lostPartitions} of ${data.partitions.length} partitions have no replica on ${me.name}, and restart empty.`),
+        lostPartitions.length > 0 && h('b', ` ${partitionsOf(lostPartitions)} will restart empty, for lack of a reachable replica.`),
       ],
       h('b', 'Make sure that the processes of the missing members are not running. Otherwise you get a split brain.'),
     ],
@@ -197,7 +202,7 @@ function recover(me) {
   })
 }
 
-const compared = { text: '', level: '', busy: false }
+const compared = { text: '', level: '', at: 0, busy: false }
 
 /** comparison renders the button that compares all members' state hashes at one log index. */
 function comparison() {
@@ -205,7 +210,7 @@ function comparison() {
   return h(
     'div.actions',
     h('button.button', { onclick: compare, disabled: compared.busy }, compared.busy ? 'Verifying…' : 'Verify replicas'),
-    h('span', { class: compared.level || 'dim', role: 'status' }, compared.text || 'Every instance reads all its entries.'),
+    h('span', { class: compared.level || 'dim', role: 'status' }, compared.text ? `At ${when(compared.at, serverTime())}: ${compared.text}` : 'Every instance reads all its entries.'),
   )
 }
 
@@ -214,10 +219,10 @@ async function compare() {
   redraw()
   try {
     const { replicas } = (await post('v1/verify', { seconds: 60, changes: false })).json
-    Object.assign(compared, { level: 'dim', text: `All ${replicas.length} replicas match, on ${new Set(replicas.map(r => nameOf(r.node_id))).size} members.` })
+    Object.assign(compared, { level: 'dim', text: `All ${replicas.length} replicas matched, on ${new Set(replicas.map(r => nameOf(r.node_id))).size} members.` })
   } catch (e) {
     Object.assign(compared, { level: 'bad', text: explain(e) })
   }
-  compared.busy = false
+  Object.assign(compared, { busy: false, at: serverTime() })
   redraw()
 }

@@ -2,11 +2,11 @@
 
 import { sentence } from './api.js'
 import { timeAtPointer } from './bands.js'
-import { data, nameOf, poll, dataAge, time, voters } from './data.js'
+import { data, nameOf, poll, pollPaused, dataAge, time, voters } from './data.js'
 import { help } from './dialog.js'
 import { $, h, icon, patch } from './dom.js'
 import { entries, forgetKeys } from './entries.js'
-import { events } from './events.js'
+import { events, revealTime } from './events.js'
 import { clock, duration, zone } from './format.js'
 import { health } from './health.js'
 import { maps } from './maps.js'
@@ -198,6 +198,7 @@ function navigate() {
   // On a narrow screen, the selected map or entry replaces its list; see narrow.css.
   const replacesList = ['map', 'key', 'new'].some(name => state.q[name] !== q[name]) && matchMedia('(max-width: 1000px)').matches
   if (state.page !== page || replacesList) scrollTo(0, 0)
+  if (state.page !== page || state.q.at !== q.at) revealTime()
   redraw()
 }
 
@@ -251,10 +252,10 @@ function ignoreSecondClick(event) {
   event.stopPropagation()
 }
 
-/** tick polls once a second, unless the page is hidden or paused. */
+/** tick polls once a second, unless the page is hidden. */
 async function tick() {
   const start = performance.now()
-  if (!document.hidden && !state.paused && !data.authError) await poll()
+  if (!document.hidden && !data.authError) await (state.paused ? pollPaused() : poll())
   redraw()
   setTimeout(tick, Math.max(200, 1000 - (performance.now() - start)))
 }

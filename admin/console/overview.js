@@ -1,5 +1,5 @@
 import { timeline } from './bands.js'
-import { data } from './data.js'
+import { data, nearest } from './data.js'
 import { h } from './dom.js'
 import { clock } from './format.js'
 import { eventRow, mapTable, memberTable, emptyState, rangeBar } from './components.js'
@@ -13,6 +13,10 @@ const EVENT_WINDOW = 2 * 60 * 1000 // how far from the selected time events are 
 export function overview() {
   const at = Number(state.q.at)
   const events = at ? data.events.filter(e => Math.abs(e.at - at) < EVENT_WINDOW) : data.events
+  const groups = grouped(events)
+  // A group counts with the moment of its span that is closest to the selected time.
+  const times = groups.map(group => ({ at: Math.max(group.at(-1).at, Math.min(at, group[0].at)) }))
+  const shown = groups.slice(...nearest(times, at, Math.max(4, data.members.length)))
   return [
     h('h1.sr', 'Overview'),
     h(
@@ -24,9 +28,7 @@ export function overview() {
         h('div.bar', h('h2', at ? 'Around ' + clock(at) : 'Latest events'), h('a.right', { href: link('events', { at: state.q.at }) }, 'All events')),
         h(
           'ol.events.brief',
-          grouped(events)
-            .slice(0, Math.max(4, data.members.length))
-            .map(group => eventRow(group)),
+          shown.map(group => eventRow(group)),
           !events.length && h('li.none', 'No events within two minutes.'),
         ),
       ),

@@ -1,23 +1,28 @@
-import { data, leader, nameOf } from './data.js'
+import { data, hasLeader, isReachable, nameOf } from './data.js'
 import { h } from './dom.js'
 import { bytes, int, when } from './format.js'
-import { pageHeader } from './components.js'
+import { afterCrash, pageHeader } from './components.js'
+
+const liveReplicas = p => p.replicas.filter(isReachable).length
+
+/** wantedReplicas includes unreachable holders, which desired_replicas leaves out. */
+const wantedReplicas = p => Math.max(p.desired_replicas, p.holders.length)
 
 /** partitions renders the Partitions page: replica placement, leaders and sizes. */
 export function partitions() {
   if (!data.partitions.length) {
+    if (!hasLeader()) return pageHeader('Partitions', 'This member has no leader, so it does not know the partitions.')
     return [
       pageHeader('Partitions', 'No program has opened a partitioned map.'),
       h('div.empty', h('p', 'A partitioned map is spread over the members, so it can be larger than one member’s memory. OpenPartitionedMap creates one.')),
     ]
   }
-  const isUnreachable = id => data.members.find(m => m.node_id === id)?.error !== ''
-  const incomplete = data.partitions.filter(p => p.replicas.filter(id => !isUnreachable(id)).length < p.desired_replicas)
-  const unavailable = data.partitions.filter(p => p.replicas.every(isUnreachable)).length
-  const text = !leader()
-    ? 'The cluster has no leader, so no new replicas are created.'
+  const incomplete = data.partitions.filter(p => liveReplicas(p) < wantedReplicas(p))
+  const unavailable = afterCrash([]).lostPartitions
+  const text = !hasLeader()
+    ? 'The cluster has no leader, so no new replicas are created. The sizes are the last known ones.'
     : unavailable
-      ? `${unavailable} of ${data.partitions.length} partitions have no reachable replica, so their reads and writes fail. Start the missing members.`
+      ? `${unavailable} of ${data.partitions.length} partitions have too few reachable replicas, so their reads and writes fail. Start the missing members.`
       : incomplete.length
         ? `${incomplete.length} of ${data.partitions.length} partitions are under-replicated. Do not stop members until the cluster has restored their replicas.`
         : `All ${data.partitions.length} partitions are fully replicated.`
@@ -39,12 +44,7 @@ export function partitions() {
                 'th.center.named',
                 { key: m.node_id },
                 h('b', m.name),
-                h(
-                  'small.below',
-                  m.error
-                    ? 'unreachable'
-                    : `leads ${data.partitions.filter(p => p.leader === m.node_id).length} of ${data.partitions.filter(p => p.replicas.includes(m.node_id)).length}`,
-                ),
+                h('small.below', shareOf(m)),
               ),
             ),
             h('th.state', 'State'),
@@ -55,7 +55,7 @@ export function partitions() {
         h(
           'tbody',
           data.partitions.map(p => {
-            const live = p.replicas.filter(id => !isUnreachable(id)).length
+            const isMeasured = p.replicas.length > 0
             return h(
               'tr',
               { key: p.id },
@@ -63,12 +63,12 @@ export function partitions() {
               columns.map(m => h('td', { key: m.node_id }, cell(p, m))),
               h(
                 'td.state.nowrap',
-                { class: live < p.desired_replicas ? 'warn' : 'faint' },
-                `${live} of ${p.desired_replicas} replicas`,
+                { class: liveReplicas(p) < wantedReplicas(p) ? 'warn' : 'faint' },
+                `${liveReplicas(p)} of ${wantedReplicas(p)} replicas`,
                 p.loss_count > 0 && h('small.below.warn', `lost its entries ${when(Date.parse(p.lost_at), data.now)}`),
               ),
-              h('td.num.state', int(p.entries)),
-              h('td.num.state.nowrap', bytes(p.bytes)),
+              h('td.num.state', isMeasured ? int(p.entries) : 'unknown'),
+              h('td.num.state.nowrap', isMeasured ? bytes(p.bytes) : '–'),
             )
           }),
         ),
@@ -78,8 +78,17 @@ export function partitions() {
   ]
 }
 
+/** shareOf summarizes a member's column. */
+function shareOf(m) {
+  if (m.error) return 'unreachable'
+  const held = data.partitions.filter(p => p.holders.includes(m.node_id))
+  return hasLeader() ? `leads ${held.filter(p => p.leader === m.node_id).length} of ${held.length}` : `holds ${held.length}`
+}
+
 function cell(p, m) {
-  if (!p.replicas.includes(m.node_id)) return h('span.cell.without', h('span.sr', 'none'))
-  if (m.error) return h('span.cell.without', 'unreachable')
+  if (!p.holders.includes(m.node_id)) return h('span.cell.without', h('span.sr', 'none'))
+  if (m.error) return h('span.cell.missing', 'unreachable')
+  if (!hasLeader()) return h('span.cell', 'replica')
+  if (!p.replicas.includes(m.node_id)) return h('span.cell.missing', 'not ready')
   return p.leader === m.node_id ? h('span.cell.leads', 'leader') : h('span.cell', 'follower')
 }

@@ -1,8 +1,11 @@
 // Events as short sentences: a subject and a phrase. An event without a phrase shows its log message.
 
 import { nameOf } from './data.js'
-import { bytes, clock, int, duration, visible } from './format.js'
-import { mapTitle } from './state.js'
+import { bytes, clock, duration } from './format.js'
+import { keyTitle, mapTitle } from './state.js'
+
+/** actor starts the phrase of an operator's action, which may have timed out. */
+const actor = d => `: ${d.actor}${d.outcome === 'unknown' ? ' may have' : ''}`
 
 const PHRASES = {
   admin_listening: 'serves the management API',
@@ -15,17 +18,18 @@ const PHRASES = {
   disk_failed: 'cannot write to its disk',
   decode_failed: 'has entries that a program cannot decode',
   schema_mismatch: 'found entries with another schema version, or without TagsFunc',
-  entry_deleted: d => `: ${d.actor} deleted ${short(d.key)}`,
-  entry_set: d => `: ${d.actor} set ${short(d.key)}`,
-  entry_ttl_changed: d => `: ${d.actor} changed the expiry of ${short(d.key)}`,
+  entry_deleted: d => `${actor(d)} deleted ${short(d.key)}`,
+  entry_set: d => `${actor(d)} set ${short(d.key)}`,
+  entry_ttl_changed: d => `${actor(d)} changed the expiry of ${short(d.key)}`,
   join_started: 'is joining the cluster',
   leader_elected: 'was elected leader',
   leader_lost: d => (d.group === undefined || d.group === '0' ? 'lost contact with the leader' : 'lost contact with a partition leader'),
   leader_stalled: d => (d.group === '0' ? 'cannot commit writes, and stepped down' : 'cannot commit writes in a partition, and stepped down'),
   leader_stepped_down: d =>
     d.group === undefined || d.group === '0' ? 'lost its quorum, and stepped down' : 'lost the quorum of a partition, and stepped down',
-  leadership_transferred: d => `: ${d.actor} transferred leadership to ${nameOf(d.target)}`,
-  map_cleared: d => `was cleared by ${d.actor}`,
+  leadership_transfer_failed: d => `: ${d.actor} failed to transfer leadership to ${nameOf(d.target)}`,
+  leadership_transferred: d => `${actor(d)} transferred leadership to ${nameOf(d.target)}`,
+  map_cleared: d => `${d.outcome === 'unknown' ? 'may have been' : 'was'} cleared by ${d.actor}`,
   member_joined: 'joined the cluster',
   member_left: 'left the cluster',
   member_reachable: 'is reachable again',
@@ -33,7 +37,7 @@ const PHRASES = {
   member_replaced: 'replaced its previous incarnation',
   member_slow: 'is slow',
   member_unreachable: 'is unreachable',
-  removal_requested: d => `: ${d.actor} removed ${nameOf(d.target)}`,
+  removal_requested: d => `${actor(d)} removed ${nameOf(d.target)}`,
   partition_memory_reserved: 'reserved memory for partitioned maps',
   placement_rejected: 'rejected the placement table',
   quorum_lost: 'lost the quorum: writes fail',
@@ -43,7 +47,7 @@ const PHRASES = {
   replicas_diverged: 'found members with different entries',
   seeds_empty: 'started alone, without seeds',
   snapshot_installed: 'installed a snapshot',
-  tags_invalidated: d => `: ${d.actor} invalidated tags`,
+  tags_invalidated: d => `${actor(d)} invalidated tags`,
   node_failed: 'stopped after a fatal error',
   split_brain: 'detected a split brain',
   member_promoted: 'was promoted to voter',
@@ -56,7 +60,7 @@ const phraseOf = name => (Object.hasOwn(PHRASES, name) ? PHRASES[name] : undefin
 /** UNKNOWN holds the placeholders for missing details. */
 const UNKNOWN = { actor: 'a client', key: 'an entry', target: 'a member' }
 
-const short = key => visible(key.length > 60 ? key.slice(0, 60) + '…' : key)
+const short = key => keyTitle(key).replace(/(?<=^.{60}).+/u, '…')
 
 /** describe returns an event's subject and phrase. */
 export function describe(e) {
@@ -94,7 +98,7 @@ export function detailsOf(e) {
 }
 
 function readable(name, value) {
-  if (/^\d+$/.test(value)) return name.endsWith('_ms') ? duration(value / 1000) : Number(value) > 1 << 20 ? bytes(Number(value)) : int(Number(value))
+  if (/^\d+$/.test(value)) return name.endsWith('_ms') ? duration(value / 1000) : /bytes(_|$)/.test(name) ? bytes(Number(value)) : BigInt(value).toLocaleString('en-US')
   if (/^\d{4}-\d\d-\d\dT/.test(value)) return clock(Date.parse(value))
   return value.replaceAll(/(?:\[[\w:.%]+\]|[\w.-]+)(?::\d+)?\/[0-9a-f]{16}\b/g, id => nameOf(id))
 }

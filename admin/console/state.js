@@ -1,6 +1,6 @@
 // The page's state lives in the URL fragment, so that links can be shared. It never contains a secret.
 
-import { visible } from './format.js'
+import { readableName } from './format.js'
 
 export const PAGES = ['Overview', 'Members', 'Partitions', 'Maps', 'Entries', 'Events', 'Health']
 
@@ -73,5 +73,5 @@ export const mapOf = parameter =>
 export const entryParams = (m, prefix, key) => ({ map: mapKey(m.name), prefix, as: state.q.as, ...key })
 
 /** mapTitle and keyTitle return a map's name and a key as the page shows them. */
-export const mapTitle = name => visible(name) || 'default map'
-export const keyTitle = key => visible(key) || '(empty key)'
+export const mapTitle = name => readableName(name) || 'default map'
+export const keyTitle = key => readableName(key) || '(empty key)'

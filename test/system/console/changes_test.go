@@ -75,6 +75,7 @@ func TestConcurrentEditsConflict(t *testing.T) {
 	p.waitForText("Not saved.", "Current value", "2222")
 	p.waitFor(`document.querySelector('#value').value === '1111'`)
 	p.screenshot("state-conflict")
+	check(t, m.Set(t.Context(), "kettle", 3333)) // a busy entry changes again before every try
 	p.click("Overwrite the current value")
 	p.waitForText("Saved.")
 	if got, _ := m.Get("kettle"); got != 1111 {
@@ -90,10 +91,15 @@ func TestDeletingAnEntryThatHasChanged(t *testing.T) {
 	check(t, m.Set(t.Context(), "kettle", 2222))
 	p.waitForText("2222")
 	p.click("Delete")
-	p.waitForText("Version mismatch")
+	p.waitForText("Not deleted: another client has changed the entry")
 	if got, _ := m.Get("kettle"); got != 2222 {
 		t.Errorf("the value is %d", got)
 	}
+	p.screenshot("dialog-delete-anyway")
+
+	check(t, m.Set(t.Context(), "kettle", 3333)) // a busy entry changes again before every try
+	p.click("Delete anyway")
+	p.waitForText("There is no such entry")
 }
 
 func TestLinksToMissingMapsAndKeys(t *testing.T) {
@@ -137,6 +143,14 @@ func TestMapWithMaxIdleHasNoTTL(t *testing.T) {
 	p.open("#maps?map=sessions")
 	p.waitForText("30 min idle", "Clear the map")
 	p.waitFor("!document.body.innerText.includes('TTL')")
+	p.open("#entries?map=sessions&key=ada")
+	p.waitForText("You cannot change the expiry, because the map has MaxIdle")
+	p.want("!" + control("Change expiry"))
+	p.click("Edit")
+	p.fill("#value", "2")
+	p.want("!document.querySelector('#new-ttl')")
+	p.click("Save")
+	p.waitForValue("2")
 }
 
 func TestLargeMapsAndValues(t *testing.T) {
@@ -194,7 +208,7 @@ func TestMemberOperations(t *testing.T) {
 
 	p.open("#health")
 	p.click("Verify replicas")
-	p.waitForText("replicas match, on 4 members")
+	p.waitForText("replicas matched, on 4 members")
 	p.run(chromedp.Click("input[type=checkbox]"))
 	p.waitForText("Reads continue on the remaining members")
 

@@ -70,6 +70,8 @@ func TestReasonWhyAnEntryCannotBeEdited(t *testing.T) {
 		p.waitForText("You cannot edit this entry", "only your program")
 		p.want("!/load|delete/i.test(document.querySelector('.blocker').innerText)")
 		p.want("!" + control("Edit"))
+		p.waitFor(control("k")) // the list also tells whether a key can be added
+		p.want("!" + control("New"))
 		p.screenshot("state-blocked-" + name)
 	}
 }
@@ -109,7 +111,8 @@ func TestSimilarNamesAreToldApart(t *testing.T) {
 		{"a  b", "a␣␣b", "a  b"},
 		{"a␣␣b", `a\u2423\u2423b`, `a\u2423\u2423b`},
 		{"a b\u3164", `a b\u3164`, `a b\u3164`}, // a blank that Unicode calls a letter
-		{"a b\u200b", "escaped:a%20b%E2%80%8B", "escaped:a%20b%E2%80%8B"},
+		{"a b\u200b", `a b\u200b`, `a b\u200b`},
+		{`a b\u200b`, `a b\u005cu200b`, `a b\u005cu200b`},
 		{"<b>a b</b>", "<b>a b</b>", "<b>a b</b>"},
 	}
 	c := newCache(t)

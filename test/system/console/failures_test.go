@@ -23,6 +23,12 @@ func TestFailuresWhileThePageIsOpen(t *testing.T) {
 	check(t, c.Node("n1").Cache.Cluster().TransferLeadership(t.Context(), c.Node("n2").Cache.Stats().NodeID))
 	p.waitFor(`document.querySelector('#main').innerText.match(/n2\s+Yes, if graceful\s+leader/)`)
 
+	p.open("#health")
+	p.click("Verify replicas")
+	const hasVerifyTime = `/At \d\d:\d\d:\d\d: All \d+ replicas matched/.test(document.body.innerText)`
+	p.waitFor(hasVerifyTime)
+	p.open("#overview")
+
 	c.Kill("n3")
 	p.waitForText("Do not stop another member: n3 is unreachable", "Check the process")
 	p.screenshot("state-unreachable")
@@ -33,7 +39,7 @@ func TestFailuresWhileThePageIsOpen(t *testing.T) {
 	p.screenshot("state-unreachable-partitions")
 
 	c.Isolate("n2") // the leader
-	p.open("")
+	p.open("#overview")
 	p.waitFor(`/Writes are blocked|Writes are failing/.test(document.body.innerText)`)
 	p.waitForText("Writes are failing: 1 of 3 voters are reachable, and 2 are needed")
 	p.screenshot("state-quorum")
@@ -51,6 +57,7 @@ func TestFailuresWhileThePageIsOpen(t *testing.T) {
 	p.fill("#word", "n1")
 	p.click("Recover")
 	p.waitForText("Rebuilt the cluster from the data on n1", "A member is missing")
+	p.want(hasVerifyTime) // the result is about the previous cluster
 	p.screenshot("state-recovered")
 
 	server.CloseClientConnections()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/inelpandzic/imdgo"
 	"github.com/inelpandzic/imdgo/imdgotest"
+	"github.com/inelpandzic/imdgo/internal/manage"
 )
 
 // waitForCaption waits until the caption of a plot matches a JavaScript regular expression.
@@ -97,4 +98,21 @@ func TestOverviewPlotsLoadsAndInvalidations(t *testing.T) {
 			)(document.querySelector('#plot-load-latency').previousElementSibling)`)
 	}
 	p.screenshot("state-loading")
+}
+
+// In a longer range, each sample covers more seconds, so the page needs other samples than those it has.
+func TestZoomingWhilePaused(t *testing.T) {
+	c := newCache(t)
+	check(t, c.Set("greeting", "hello"))
+	p := browse(t, serveConsole(t, c), 1440, 900)
+	p.open("#overview?range=1h")
+	p.waitForCaption("entries", "Entries 1")
+	for len(manage.Of(c).History(time.Time{}, time.Now(), time.Second)[0].Points) < 4 { // enough for a line
+		time.Sleep(100 * time.Millisecond)
+	}
+	p.click("Pause")
+	p.click("5 min")
+	p.waitFor(`document.querySelector('[aria-label="Time range"] [aria-current]').innerText === '5 min'`)
+	p.waitForLine("entries")
+	p.waitForText("Resume")
 }

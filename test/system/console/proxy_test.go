@@ -29,7 +29,7 @@ func TestUnusualKeysWithoutTrailingSlash(t *testing.T) {
 	m, err := imdgo.OpenMap[string, string](c, "a/../\xff")
 	check(t, err)
 	long := strings.Repeat("k", 64<<10)
-	keys := map[string]string{"a\nb": "escaped:a%0Ab", "\xff": "escaped:%FF", `,"value":/`: `,"value":/`, long: "kkk"}
+	keys := map[string]string{"a\nb": `a\u000ab`, "\xff": "escaped:%FF", `,"value":/`: `,"value":/`, long: "kkk"}
 	for key := range keys {
 		check(t, m.Set(t.Context(), key, "left\u202eright"))
 	}

@@ -1,8 +1,12 @@
 package console
 
 import (
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync"
 	"testing"
 
 	"github.com/chromedp/chromedp"
@@ -81,4 +85,27 @@ func TestBrokenTokenFile(t *testing.T) {
 	p.waitForText("The member reports an error " + message)
 	check(t, os.WriteFile(file, []byte(tokens), 0o600))
 	p.waitForText("hello")
+}
+
+func TestRightTokenAfterASlowRefusal(t *testing.T) {
+	c := newCache(t)
+	file := filepath.Join(t.TempDir(), "tokens")
+	check(t, os.WriteFile(file, []byte(tokens), 0o600))
+	api := admin.Handler(c, admin.WithTokenFile(file))
+	released := make(chan struct{})
+	release := sync.OnceFunc(func() { close(released) })
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.Header.Get("Authorization"), "wrong-token") {
+			<-released
+		}
+		api.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+	t.Cleanup(release)
+	p := browse(t, server.URL, 1280, 800)
+	p.open("")
+	p.signIn("wrong-token")
+	p.signIn("the-right-token")
+	release()
+	p.waitForText("write role")
 }
