@@ -107,7 +107,7 @@ function rolesOf(address, times) {
   const lags = samplesOf('lag_entries', address)
   let absence = 'not a member yet'
   return times.map(at => {
-    if (!leads.has(at) && !lags.has(at)) return { at, kind: '', text: absence }
+    if (!leads.has(at) && !lags.has(at)) return { at, kind: 'absent', text: absence }
     absence = leads.has(at) ? 'left' : 'removed'
     if (!leads.has(at)) return { at, kind: 'unreachable', text: 'unreachable' }
     return leads.get(at) > 0.5 ? { at, kind: 'led', text: 'leader' } : { at, kind: 'follows', text: 'follower' }
