@@ -29,7 +29,6 @@ func (r *Replica) watch(m Membership) {
 		}
 		return false
 	})
-	unreachable := make(map[raft.ServerID]bool)
 	r.raft.RegisterObserver(observer)
 	defer r.raft.DeregisterObserver(observer)
 	stop := func() {}
@@ -42,9 +41,8 @@ func (r *Replica) watch(m Membership) {
 		select {
 		case <-r.life.ctx.Done():
 			return
-		case o := <-observations:
+		case <-observations:
 			r.notifyLeaderChange(m)
-			r.logReachability(o, unreachable)
 		case leading := <-r.raft.LeaderCh():
 			r.group.UpdateContact() // record the last contact now, before unresponsive followers are forgotten
 			stop()
@@ -96,21 +94,6 @@ func (r *Replica) reportReads(m Membership, reads []byte) {
 	ctx, cancel := context.WithTimeout(r.life.ctx, reportReadsTimeout)
 	defer cancel()
 	m.ReportReads(ctx, reads)
-}
-
-// logReachability logs when a member becomes unreachable or reachable again.
-func (r *Replica) logReachability(o raft.Observation, unreachable map[raft.ServerID]bool) {
-	switch data := o.Data.(type) {
-	case raft.FailedHeartbeatObservation:
-		if !unreachable[data.PeerID] {
-			unreachable[data.PeerID] = true
-			r.logger.Warn("member is unreachable", "event", "member_unreachable", "node", data.PeerID,
-				"last_contact", data.LastContact)
-		}
-	case raft.ResumedHeartbeatObservation:
-		delete(unreachable, data.PeerID)
-		r.logger.Info("member is reachable again", "event", "member_reachable", "node", data.PeerID)
-	}
 }
 
 // leaderHooks implements [proposer.Cluster].
