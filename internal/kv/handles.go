@@ -109,9 +109,6 @@ func (s *Engine) CreateIfRegistered(ctx context.Context, name string) error {
 // [Map.HandleFor], and must submit the write.
 func (m *Map) Prepare(key string, data []byte, opts WriteOptions) (k Key, v Value, err error) {
 	defer guard.Catch("a function of the application", &err)
-	if opts.TTL.Nanoseconds != 0 { // an operator may set a TTL in spite of MaxIdle, as with Expire
-		m.Idle = 0
-	}
 	v.Bytes = data
 	k, err = m.Schema.prepare(m, key, &v, &opts)
 	if v.TTL == command.Remove { // Set would delete the entry
