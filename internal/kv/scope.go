@@ -30,8 +30,9 @@ type commitScope struct {
 	outer    *commitScope // may be nil, or have ended
 	hasEnded atomic.Bool  // written with mu held; a goroutine may keep the context beyond the call
 
-	mu       sync.Mutex // guards removals
+	mu       sync.Mutex // guards the fields below
 	removals []removal  // in the order of their calls, including those of inner scopes
+	failed   []removal  // those of the inner scopes that have failed
 }
 
 // A removal is an invalidation that waits for the end of a scope. It counts as a running write of its engine.
@@ -53,11 +54,6 @@ func scopeOf(ctx context.Context) *commitScope {
 		return nil
 	}
 	c, _ := guard.Value(ctx, commitScopeKey{}).(*commitScope)
-	return c.innermostOpen()
-}
-
-// innermostOpen returns c, which may be nil, or if that has ended, the next scope around it that has not.
-func (c *commitScope) innermostOpen() *commitScope {
 	for c != nil && c.hasEnded.Load() {
 		c = c.outer
 	}
@@ -82,15 +78,30 @@ func (c *commitScope) collect(r removal) bool {
 	return true
 }
 
+// addFailed adds removals to the innermost of c and the scopes around it that has not ended, and reports whether there
+// is one. c may be nil.
+func (c *commitScope) addFailed(removals []removal) bool {
+	if c == nil {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.hasEnded.Load() {
+		return c.outer.addFailed(removals)
+	}
+	c.failed = append(c.failed, removals...)
+	return true
+}
+
 // end returns what c has collected.
-func (c *commitScope) end() []removal {
+func (c *commitScope) end() (removals, failed []removal) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.hasEnded.Store(true)
 	OpenScopes.Add(-1)
-	removals := c.removals
-	c.removals = nil
-	return removals
+	removals, failed = c.removals, c.failed
+	c.removals, c.failed = nil, nil
+	return removals, failed
 }
 
 // sendAndCollect sends r, and adds it to each scope of ctx, because any of them may contain the commit. Within a scope,

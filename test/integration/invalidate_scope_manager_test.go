@@ -89,6 +89,21 @@ func TestInvalidationInAFailedNestedScopeCountsOnce(t *testing.T) {
 	})
 }
 
+func TestFailedInnerScopeIsRepeatedAlthoughTheOuterSucceeds(t *testing.T) {
+	runRows(t, func(t *testing.T, s *rowService) {
+		ok(t, s.cache.AroundCommit(ctx, func(ctx context.Context) error {
+			wantErr(t, s.cache.AroundCommit(ctx, func(ctx context.Context) error {
+				return errors.Join(errRolledBack, s.rows.Invalidate(ctx, "k"))
+			}), errRolledBack)
+			return nil
+		}))
+		s.want("k", 0)
+		s.committed.Store(1)
+		time.Sleep(61 * time.Second)
+		s.want("k", 1)
+	})
+}
+
 func TestCloseCancelsARefreshInAScope(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -149,12 +164,17 @@ func TestLateCommitOfAnImportLeavesNoRowStale(t *testing.T) {
 	runRows(t, func(t *testing.T, s *rowService) {
 		const importRows = 60_000
 		last := strconv.Itoa(importRows - 1)
-		s.failWrite(func(ctx context.Context) error {
+		write := func(ctx context.Context) error {
 			for id := range importRows {
 				ok(t, s.rows.Invalidate(ctx, strconv.Itoa(id)))
 			}
-			return nil
-		})
+			return errRolledBack
+		}
+		for range 3 { // the error passes through three scopes
+			inner := write
+			write = func(ctx context.Context) error { return s.cache.AroundCommit(ctx, inner) }
+		}
+		wantErr(t, write(ctx), errRolledBack)
 		s.failWrite(func(ctx context.Context) error { return s.rows.Invalidate(ctx, "k") })
 		s.want(last, 0)
 		s.want("k", 0)
