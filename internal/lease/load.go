@@ -44,11 +44,11 @@ func (l *Load) keySet(keys []string) keySet {
 }
 
 // Acquire requests leases on keys, and waits for the response until deadline. old holds the versions of the entries to
-// replace, or zeros. The renewals of the granted leases end early if ctx is done.
+// replace, or zeros.
 //
 // Acquire may be called only once. The caller must call Release, even after an error, because the request may still
 // arrive.
-func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, old []uint64) (Response, error) {
+func (l *Load) Acquire(deadline time.Time, keys []string, old []uint64) (Response, error) {
 	var set, at int
 	b := l.client.submit(keys, func(q *batchRequest) {
 		set = len(q.Acquires) - 1
@@ -59,7 +59,7 @@ func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, o
 		at = q.Acquires[set].add(keys, l.id)
 		q.Acquires[set].Old = append(q.Acquires[set].Old, old...)
 	})
-	// Not ctx: if the caller left before the response, its release could overtake the request.
+	// Not the caller's context: if the caller left before the response, its release could overtake the request.
 	err := l.client.await(l.client.manager.ctx, deadline, b)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -75,7 +75,7 @@ func (l *Load) Acquire(ctx context.Context, deadline time.Time, keys []string, o
 		}
 	}
 	since := r.Version
-	l.schedule(pollInterval, func() { l.renew(ctx, since) })
+	l.schedule(pollInterval, func() { l.renew(since) })
 	return r, nil
 }
 
@@ -89,10 +89,10 @@ func (l *Load) schedule(d time.Duration, f func()) {
 	}
 }
 
-func (l *Load) renew(ctx context.Context, since uint64) {
+func (l *Load) renew(since uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.held) == 0 || ctx.Err() != nil || time.Since(l.busySince) >= l.renewFor {
+	if len(l.held) == 0 || time.Since(l.busySince) >= l.renewFor {
 		return
 	}
 	l.timer.Reset(pollInterval)

@@ -112,6 +112,42 @@ func TestQueryThatIsSlowerThanItsCallers(t *testing.T) {
 	}
 }
 
+// The function renews a token, so it hides the cancellation. Its caller disconnects, and two others wait.
+func TestLoadWithATimeoutOfItsOwnRunsOnce(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		maps, db := f.open(), newDatabase(timeout-time.Second)
+		renew := func(ctx context.Context, key int) (int, error) { return db.load(context.WithoutCancel(ctx), key) }
+		ctx, cancel := context.WithCancel(bg)
+		first := f.startWith(ctx, maps[1], 1, renew)
+		time.Sleep(slow)
+		calls := []*call{first, f.start(maps[1], 1, renew), f.startWithin(time.Minute, maps[2], 1, renew)}
+		cancel()
+		for _, c := range calls {
+			c.want(100)
+		}
+		f.wantQueries(db, 1)
+	})
+}
+
+// The batch is the most patient caller of key 1, but its query for key 2 takes a minute.
+func TestBusyBatchDoesNotTakeTheTurn(t *testing.T) {
+	run(t, 1, func(f *fixture) {
+		m, db := f.open()[0], newDatabase(2*time.Second)
+		var patient *call
+		for i := range 40 {
+			f.startWithin(time.Second, m, 1, db.load)
+			switch i {
+			case 2:
+				f.calls.Go(func() { f.readMany(m, newDatabase(time.Minute), 1, 2) })
+			case 5:
+				patient = f.start(m, 1, db.load)
+			}
+			time.Sleep(100 * ms)
+		}
+		atMost(f, "the call", patient.want(100).took, 3*time.Second)
+	})
+}
+
 func TestOverlappingBatchesDoNotDeadlock(t *testing.T) {
 	run(t, 3, func(f *fixture) {
 		maps, db := f.open(), newDatabase(slow)

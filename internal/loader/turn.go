@@ -25,13 +25,22 @@ func (k *keyState) passTurn(signature any) {
 	for _, w := range k.waiters {
 		r := w.request
 		isBetter := r.signature == signature && (k.turn == nil || r.isMorePatientThan(k.turn))
-		if isBetter && r.checkTime() == nil {
+		if isBetter && w.canTakeTurn() {
 			k.turn = r
 		}
 	}
 	if k.turn != nil {
 		k.turn.wake()
 	}
+}
+
+// canTakeTurn reports whether w would load its key, or is loading it. A batch may have that key already, or be busy
+// with a query for others.
+func (w *waiter) canTakeTurn() bool {
+	r := w.request
+	isOwn := func(fl *flight) bool { return fl.fetch == r.lastFetch }
+	isBusy := r.isLoading() && !slices.ContainsFunc(w.state.flights, isOwn)
+	return !isBusy && !w.isDone.Load() && r.checkTime() == nil
 }
 
 // isMorePatientThan compares deadlines. Without any, the caller that has stayed for longer is likelier to stay.
@@ -43,7 +52,7 @@ func (r *request) isMorePatientThan(other *request) bool {
 }
 
 // awaitsTurn reports whether w leaves its key to the caller that has the turn, because that will at once load or leave.
-// A batch may do neither, if it waits for other keys.
+// A batch may do neither, if it first looks other keys up, or loads them.
 func (w *waiter) awaitsTurn() bool {
 	r, next := w.request, w.state.turn
 	return next != nil && next != r && next.signature == r.signature && !next.source.isMany() && !next.isLoading()
