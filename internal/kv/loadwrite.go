@@ -168,6 +168,23 @@ func (m *Map) Lifetime(ttl command.TTL) time.Duration {
 	return time.Duration(ttl.Nanoseconds)
 }
 
+// CanMakeRoom reports whether the map has room for a write of that many entries and bytes, or can evict enough, several
+// times over.
+func (m *Map) CanMakeRoom(entries, bytes int64) bool {
+	const margin = 4
+	entries, bytes = margin*entries, margin*bytes
+	account := m.Engine.node.MetadataState().Account()
+	if account.Pinned+bytes > account.Limit {
+		return false
+	}
+	info, _ := m.Engine.node.Table(m.Name).Info()
+	if info.Policy == command.NoEviction {
+		entries += int64(info.Entries)
+		bytes += info.Bytes
+	}
+	return (info.MaxEntries == 0 || entries <= info.MaxEntries) && (info.MaxBytes == 0 || bytes <= info.MaxBytes)
+}
+
 // Capacity returns an upper bound for the bytes of the map's entries on this node.
 func (m *Map) Capacity() int64 {
 	capacity := m.Engine.node.Capacity()

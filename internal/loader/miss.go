@@ -137,6 +137,10 @@ func (f *fetch) finishLoad() {
 		f.store()
 		return
 	}
+	isCarried := f.joinCarrier()
+	if isCarried {
+		return
+	}
 	isStarted := f.Engine.Go(f.store)
 	if !isStarted { // the cache is closed, so it only cleans up
 		f.store()

@@ -53,7 +53,9 @@ func (g *Group) scopeOf(ctx context.Context) *scope {
 }
 
 // IsInLoad reports whether ctx belongs to a load function that is running.
-func (g *Group) IsInLoad(ctx context.Context) bool { return g.scopes.all.Load() != 0 && g.scopeOf(ctx) != nil }
+func (g *Group) IsInLoad(ctx context.Context) bool {
+	return g.scopes.all.Load() != 0 && g.scopeOf(ctx) != nil
+}
 
 // openScopes counts the load functions that are running. It spares most hits the search of their context.
 type openScopes struct{ all, partitioned atomic.Int64 }

@@ -63,6 +63,8 @@ type writeBack struct {
 	unawaitedBytes   int64         // its part of writeBackLimits.unawaitedBytes
 	hurry            chan struct{} // signals that a call waits for it
 	done             chan struct{} // closed when it has ended; nil if it has no values
+	hasRepeatedKey   bool          // another write-back had one of its keys when it was registered
+	isDelayed        bool          // it waits for the next writeBackInterval; prepareWriteBack sets it once
 
 	// isAwaited is true if the callers wait for the write-back, for at most maxWriteBackWait. prepareWriteBack sets it
 	// once. It is false if there is nothing to write.
@@ -114,6 +116,7 @@ func (f *fetch) prepareWriteBack(b *batch) {
 		b.unawaitedBytes = b.memory()
 		total := f.group.limits.unawaitedBytes.Add(b.unawaitedBytes)
 		b.isAwaited = total > maxUnawaitedBytes
+		b.isDelayed = !b.isAwaited && b.leases == nil && !f.followsRemoval(b)
 	}
 }
 
@@ -166,24 +169,21 @@ func (f *fetch) registerWriteBack(b *batch) {
 	for _, fl := range b.values {
 		other := f.group.writeBacks[f.key(fl.Key)]
 		if other == nil || other.stamp.Sequence < b.stamp.Sequence {
-			f.group.writeBacks[f.key(fl.Key)] = b
+			f.group.writeBacks[f.key(fl.Key)] = fl
 		}
+		fl.writeBack = &b.writeBack
+		b.hasRepeatedKey = b.hasRepeatedKey || other != nil
 	}
 }
 
 // runWriteBack performs the writes of a batch.
 func (f *fetch) runWriteBack(b *batch) {
 	defer f.finishWriteBack(b)
+	if b.isDelayed {
+		f.awaitInterval(b)
+	}
 	if len(b.values)+len(b.removals) == 0 {
 		return
-	}
-	isUrgent := b.isAwaited || b.leases != nil || f.followsRemoval(b)
-	if !isUrgent {
-		select {
-		case <-time.After(wait.UntilNextTick(writeBackInterval)):
-		case <-b.hurry:
-		case <-f.Engine.Closing().Done():
-		}
 	}
 	ctx, skip := context.WithCancel(context.Background()) // each write applies the cache's timeout
 	defer skip()
@@ -239,7 +239,7 @@ func (f *fetch) finishWriteBack(b *batch) {
 		return
 	}
 	for _, fl := range b.values {
-		if g.writeBacks[f.key(fl.Key)] == b {
+		if g.writeBacks[f.key(fl.Key)] == fl {
 			delete(g.writeBacks, f.key(fl.Key))
 		}
 	}
@@ -249,23 +249,35 @@ func (f *fetch) finishWriteBack(b *batch) {
 	g.limits.unawaitedBytes.Add(-b.unawaitedBytes)
 }
 
-// writeBackOf returns the batch that is storing a value of key, or nil.
-func (g *Group) writeBackOf(key loaded.Key) *batch {
+// isStoring reports whether a value of key has a write-back.
+func (g *Group) isStoring(key loaded.Key) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return g.writeBacks[key]
+	return g.writeBacks[key] != nil
+}
+
+// hurry makes the write-back of key leave now, and returns a channel that is closed at its end, or nil if there is
+// none.
+func (g *Group) hurry(key loaded.Key) <-chan struct{} {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	fl := g.writeBacks[key]
+	if fl == nil {
+		return nil
+	}
+	wait.Notify(fl.writeBack.hurry) // under the lock, so that moveToCarrier notices
+	return fl.writeBack.done
 }
 
 // AwaitWriteBack implements [kv.Observer]. It sends the write-back without delay, and waits for at most
 // maxWriteBackWait.
 func (g *Group) AwaitWriteBack(ctx context.Context, name, key string) {
-	b := g.writeBackOf(loaded.Key{Map: name, Key: key})
-	if b == nil {
+	done := g.hurry(loaded.Key{Map: name, Key: key})
+	if done == nil {
 		return
 	}
-	wait.Notify(b.hurry)
 	select {
-	case <-b.done:
+	case <-done:
 	case <-time.After(maxWriteBackWait):
 	case <-ctx.Done():
 	}
@@ -274,7 +286,7 @@ func (g *Group) AwaitWriteBack(ctx context.Context, name, key string) {
 // FindWriteBack implements [kv.Observer].
 func (g *Group) FindWriteBack(s *kv.Shard, signature kv.Signature, key string) ([]byte, bool) {
 	k := loaded.Key{Map: s.Target.Name, Key: key}
-	if g.writeBackOf(k) == nil {
+	if !g.isStoring(k) {
 		return nil, false
 	}
 	v := g.local.Get(k, signature)
@@ -369,8 +381,13 @@ func (f *fetch) enterWindow(ctx context.Context, size int) (release func(), ok b
 // it may reject tea as well. A node tracks the keys that it loads exactly; see fsm.History.Track. So each attempt first
 // asks up to which version the keys are unchanged, and makes the write conditional on that. For a partition, asking
 // takes a round trip, so the first attempt does without.
+//
+// The same holds for tags. So a carrier's one operation can store loads that have started at different versions.
 func (f *fetch) storeUnchanged(b *batch, flights []*flight) (discarded int, _ error) {
-	since := b.stamp.Version
+	var since versions // up to which all flights are unchanged
+	if !f.IsReplicated() {
+		since = versions{b.stamp.Version, b.stamp.TagsSince()}
+	}
 	discarded = len(flights)
 	for attempt := range maxStoreAttempts {
 		if len(flights) == 0 {
@@ -388,7 +405,7 @@ func (f *fetch) storeUnchanged(b *batch, flights []*flight) (discarded int, _ er
 		start := time.Now()
 		// The write is not canceled with the write-back: its bytes would still be on their way, and must keep their
 		// room in the window.
-		conflicts, failed, err := b.shard.SetIfUnchanged(context.Background(), values, since, b.stamp.TagsSince(),
+		conflicts, failed, err := b.shard.SetIfUnchanged(context.Background(), values, since.keys, since.tags,
 			b.loadEnd, f.ttl)
 		if err == nil && len(values) > 0 {
 			f.window().observe(time.Since(start))
