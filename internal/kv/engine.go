@@ -130,6 +130,9 @@ func (s *Engine) PendingInvalidations() (n int, age time.Duration) { return s.in
 // Go calls f in a goroutine that Close waits for. It returns false if the cache is closing.
 func (s *Engine) Go(f func()) bool { return s.goroutines.Go(f) }
 
+// Reuse is [Engine.Go] with [panics.Group.Reuse].
+func (s *Engine) Reuse(f func()) bool { return s.goroutines.Reuse(f) }
+
 // Closing returns a context that is canceled when the cache closes.
 func (s *Engine) Closing() context.Context { return s.closing }
 

@@ -141,7 +141,7 @@ func (f *fetch) finishLoad() {
 	if isCarried {
 		return
 	}
-	isStarted := f.Engine.Go(f.store)
+	isStarted := f.Engine.Reuse(f.store)
 	if !isStarted { // the cache is closed, so it only cleans up
 		f.store()
 	}
@@ -149,7 +149,6 @@ func (f *fetch) finishLoad() {
 
 // store writes the loaded values, and waits for the other nodes that load the rest.
 func (f *fetch) store() {
-	growStack(0)
 	forEach(f.batches, f.runWriteBack)
 	for _, fl := range f.flights {
 		fl.tracking.Stop()
