@@ -93,13 +93,13 @@ func (r *request) startWatching(f *fetch) {
 	if len(r.woken) > 0 {
 		delay = 0
 	}
-	r.watching.Add(1)
+	r.watched = make(chan struct{})
 	r.watcher = panics.AfterFunc(r.Engine.Fail, delay, func() { r.watch(f) })
 }
 
 // watch takes the results that reach r while the function of f runs. It cancels that once r has all, or must end.
 func (r *request) watch(f *fetch) {
-	defer r.watching.Done()
+	defer close(r.watched)
 	for !f.scope.hasReturned.Load() {
 		err := r.step()
 		if err != nil || !r.isWaiting() {
@@ -111,16 +111,19 @@ func (r *request) watch(f *fetch) {
 
 // stopWatching must be called once the function has returned.
 func (r *request) stopWatching() {
-	defer r.watching.Wait()
+	hasStarted := r.stopWatcher()
+	if hasStarted {
+		wait.Notify(r.woken)
+		<-r.watched // each of its waits has a timeout
+	}
+}
+
+func (r *request) stopWatcher() (hasStarted bool) {
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()
 	isUnstarted := r.watcher.Stop()
 	r.watcher = nil
-	if isUnstarted {
-		r.watching.Done()
-	} else {
-		r.wake()
-	}
+	return !isUnstarted
 }
 
 // wake makes r poll again. The caller holds Group.mu.
