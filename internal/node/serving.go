@@ -12,6 +12,21 @@ import (
 
 // servingState tells whether eventual lookups may use the local replica. Invalidations wait only for members that are
 // checked in, so a node serves from its check-in until it discards its state or checks out.
+//
+// In none of these interleavings does a readable member serve a removed value:
+//   - A starting node has the entry, and is read before it applies the removal. It is not readable. Get misses, and
+//     GetOrLoad first catches up with the leader, or loads.
+//   - A starting node loads the old row, and the removal does not wait for it. The value is local, and is checked
+//     against the history, which holds the removal by the check-in.
+//   - A node rejoins or recovers a cluster, and the state holds only the check-in of its old ID. It is readable only
+//     after a check-in under the new ID.
+//   - A node restarts from its data directory, and the state holds the check-in of its crashed predecessor. The leader
+//     asks it. It confirms without waiting only until it sends its own check-in.
+//   - A removed node is added again under its ID, and has served all along. Its check-in has become a gap, and the
+//     leader also waits for the members that gaps name.
+//   - The leader changes between the removal and the check-in. Check-ins are replicated, and the next leader also
+//     applies the removal first.
+//   - A node has checked out, but still holds its entries. It stops serving before it sends the check-out.
 type servingState struct {
 	active atomic.Bool // written with mu held
 
