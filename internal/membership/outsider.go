@@ -23,6 +23,14 @@ import (
 // A contact is a membership request, a request to dial back, or a duplicate's check of its address. Other connections
 // do not count, because another cluster may be looking for a dead member whose IP address this node has taken. Such a
 // cluster can still cause reloads if it has the same secret, and keeps asking in vain to be dialed back.
+//
+// An outsider's invalidations are lost without a gap if:
+//   - It reaches no member, fails the handshake, or has the seeds of another deployment.
+//   - It crashes or is cut off within minVisit of its first contact, or it joins within joinGrace and crashes before it
+//     checks in.
+//   - It is a member with a data directory that has closed, and restarts where it cannot be dialed.
+//   - It has another node's name and no cluster, and the owner of that name restarts from disk within a second.
+//   - It is a member whose name's owner has returned, and it closes in the 5 s that it needs to notice that.
 
 const (
 	// minVisit is how long a process must keep making contact before its exit leaves a gap. A node that joins or leaves
