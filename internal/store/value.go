@@ -51,8 +51,9 @@ const (
 	_ uint = 1<<sizeBits - 1 - command.MaxOp           // compiles only if the largest value's length fits in sizeBits
 )
 
-// Birth is the cluster time from which the age of an entry counts. It is rounded up to about a
-// millisecond, and wraps around after 13 months.
+// Birth is the cluster time from which the age of an entry counts. It is rounded up to about a millisecond, and wraps
+// around after 13 months. An entry of that age thus looks new, and escapes its reload if nobody has read it since a
+// gap.
 type Birth uint64
 
 // BirthAt returns the Birth of an entry that is written at cluster time now.
