@@ -8,6 +8,9 @@ import (
 // This file implements the tags by which an invalidation map removes the tracking entries of a key.
 
 // KeyTag returns the tag that all tracking entries of a key in an invalidation map have. Operators type it.
+//
+// It counts among the tags of an entry, so a value may have one fewer of its own. A key whose tag would exceed
+// MaxTagLength is never cached.
 func (m *Map) KeyTag(keyText string) string { return "imdgo.key/" + m.Name + "/" + keyText }
 
 // budgetPerKeyTag keeps the tags of [Map.InvalidateKeyTags] within a quarter of [pendingMemory.Limit]. Each takes up
