@@ -96,6 +96,10 @@ func writeMixed(t *testing.T, ctx context.Context, m *imdgo.Map[int, []byte], ra
 
 // A process with GOMEMLIMIT = 1.10 × budget + 48 MiB stays within that limit during writes, as docs/memory.md
 // promises. File-backed pages do not count, because the kernel can reclaim them.
+//
+// This command measures the total memory, and the accuracy of the accounting:
+//
+//	IMDGO_LONG=1 go test -run 'TestResidentMemory|TestAccountedBytes' -v ./test/integration -rss=25s
 func TestResidentMemory(t *testing.T) {
 	testtier.Long(t)
 	if raceDetector {

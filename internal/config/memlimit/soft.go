@@ -13,7 +13,9 @@ import (
 // the collector runs earlier instead. See "A Guide to the Go Garbage Collector", go.dev/doc/gc-guide.
 //
 // Now suppose that the service keeps 215 MiB alive, and fits because it sets GOGC=10. Under our limit of 224 MiB, the
-// collector would run all the time. So after each collection, the limit is raised if it leaves too little room.
+// collector would run all the time. So after each collection, the limit is raised if it leaves too little room, even
+// beyond the container's limit. With a fragmented heap, the collector can still run very often. Beyond memory.high, the
+// kernel throttles the process instead of killing it.
 
 // automatic is the state of this package's soft limit.
 var automatic = struct {
@@ -128,7 +130,9 @@ func reserveOf(container int64) int64 {
 	return container / 4
 }
 
-// programSoftLimit returns the soft limit that the program has chosen, or 0.
+// programSoftLimit returns the soft limit that the program has chosen, or 0. A limit counts as the program's if it
+// differs from the one that this package has set last. So a debug.SetMemoryLimit(math.MaxInt64) before New goes
+// unnoticed.
 func programSoftLimit() int64 {
 	gc := ReadGC()
 	if gc.IsAutomatic {
