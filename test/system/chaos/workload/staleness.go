@@ -120,7 +120,7 @@ func taggedVersions(calls []*Event) map[int64]bool {
 // the same version.
 func (s *rowBounds) appliesTo(f lowerBound, e *Event) bool {
 	// Excuse: a release without TagsFunc may serve an entry that was invalidated by tag, or a page of such a row,
-	// because its entries may lack tags; see docs/limits.md#tags.
+	// because its entries may lack tags; see docs/deploying.md#added-or-changed-tags.
 	mayLackTags := e.Result.Release.Untagged && strings.Contains(e.Call.Map, call.Tagged)
 	if !mayLackTags {
 		return true
