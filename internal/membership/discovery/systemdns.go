@@ -28,7 +28,8 @@ const (
 	canceledLookupTimeout = 5 * time.Second
 )
 
-// SystemDNS is the system's resolver and the network that dials by it, for callers with short deadlines.
+// SystemDNS is the system's resolver and the network that dials by it, for callers with short deadlines. It does not
+// apply to a resolver of the application. New does not wait for a slow lookup, so the node's name can then be late.
 type SystemDNS struct {
 	transport.Network
 	resolver fullResolver

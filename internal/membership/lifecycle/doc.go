@@ -81,6 +81,25 @@
 // A survivor serves its stale entries until it abandons the cluster. Nodes that restart while it still reports a
 // leader may first join the dead cluster. They then take part in its recovery, or else time out after 5 s.
 //
+// # Limits
+//
+// docs/failures.md states these by class, and testdata/split_brain.txt lists the split brains.
+//
+//   - While a change of voters is uncommitted, the cluster can restart empty if a majority of either the old or the new
+//     voters crashes. The member with the newest log must then reach the surviving voters and the seeds.
+//   - A voter that no other survivor has heard of counts as crashed. It is no seed, and was promoted while they were
+//     cut off from the leader, or they received its uncommitted removal before they restarted from disk.
+//   - A survivor that DNS does not list must contact the restarted nodes during their wait of 2.5 s, and can take 3 s
+//     to notice that its leader is gone. It also misses the wait if its own DNS cache lags, or if a new node advertises
+//     the name of a seed whose record is stale.
+//   - With elastic seeds, an address that alternates between silence and refusal keeps counting toward the majority,
+//     and can block a bootstrap or a recovery. A name that leads to a wrong machine, which refuses, counts as stopped.
+//   - An alias is an address by which the seeds list a node that advertises another. Until the others learn of it,
+//     usually within 6 s, or once another node has it, they may give up on the node as if it were no seed. While the
+//     lists differ, a node that never finds its own alias, as behind NAT, can block a bootstrap.
+//   - A node with a data directory and its duplicate keep separate clusters if the duplicate bootstrapped during a
+//     network partition, or uses an alias of the name with a quorum of 1.
+//
 // # Rounds
 //
 // A [Tick] starts a round. At most one of the actions that a step returns yields a result, and it comes last.

@@ -17,7 +17,7 @@ import (
 //
 // A running node keeps its IP address, so the others remember that, and dial it if the name fails. They need not know
 // whether the name is wrong or its record. They always try the name first, so it still belongs to the process that it
-// resolves to.
+// resolves to. Two nodes that have never been connected cannot reach each other while the records of both are wrong.
 
 const (
 	// maxSightings is the number of sightings beyond which a pool forgets the nodes that it no longer talks to.
