@@ -21,7 +21,7 @@ import (
 // the start of a new outage. So a fallback ends only while loads succeed, and none returns in a later outage.
 //
 // Any success counts. So a function that succeeds without its source, say from cached prices, can end a fallback in an
-// outage.
+// outage. An entry that has failed in two outages, and was not reloaded after either, has no fallback in a third.
 //
 // The node notes a failure as the entry's validation, which takes no memory, and goes when a reload succeeds.
 
