@@ -89,24 +89,17 @@ func (s *Engine) delayCancel(ctx, request context.Context) (context.Context, con
 	}
 }
 
-// finish ends c, and sends its removals again. Within another scope, an instance does not wait, because that one's
-// transaction may hold locks.
-//
-// The outermost scope queues the repeats of all that have failed. An error that passes through three scopes would
-// otherwise take three times the room in the queue.
+// finish ends c, and sends its removals again. Unless its write has succeeded, it queues their repeats. Within another
+// scope, an instance does not wait, because that one's transaction may hold locks.
 func (c *commitScope) finish(hasSucceeded bool) error {
-	removals, failed := c.end()
-	if !hasSucceeded {
-		failed = removals
-	}
+	removals := c.end()
 	waiting := context.Background()
-	isNested := c.outer.addFailed(failed)
-	if isNested {
+	if c.outer.innermostOpen() != nil {
 		waiting = noWait
 	}
 	err := sendTogether(waiting, removals)
-	if !isNested {
-		queueRepeats(failed)
+	if !hasSucceeded {
+		queueRepeats(removals)
 	}
 	for _, r := range removals {
 		r.engine.writes.end()

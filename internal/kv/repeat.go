@@ -19,6 +19,9 @@ import (
 const (
 	// repeatDelay is the time from a failed write to its repeat.
 	repeatDelay = time.Minute
+	// sameFailure is the time within which nested scopes share a repeat. An error that passes through three scopes
+	// would otherwise take three times the room.
+	sameFailure = 5 * time.Second
 	// maxRepeatBytes limits the memory of the waiting repeats, because all writes fail while the database is down. It
 	// suffices for about 50,000 calls with one short key each. See queueRepeats for larger writes.
 	maxRepeatBytes = 12 << 20
@@ -63,12 +66,19 @@ type repeatQueue struct {
 // queueRepeats queues the repeats of a failed write. A large one, such as an import, counts as less than half of the
 // queue: the process has held its keys until now anyway, and other writes need room too.
 func queueRepeats(removals []removal) {
+	now := time.Now()
+	var unqueued []removal
 	total := 0
 	for _, r := range removals {
-		total += r.size()
+		last := r.queuedAt.Load()
+		if last == nil || now.Sub(*last) >= sameFailure {
+			r.queuedAt.Store(&now)
+			unqueued = append(unqueued, r)
+			total += r.size()
+		}
 	}
 	divisor := 1 + total/(maxRepeatBytes/2)
-	for _, r := range removals {
+	for _, r := range unqueued {
 		r.engine.queueRepeat(r, max(r.size()/divisor, 1))
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/guard"
@@ -30,9 +31,8 @@ type commitScope struct {
 	outer    *commitScope // may be nil, or have ended
 	hasEnded atomic.Bool  // written with mu held; a goroutine may keep the context beyond the call
 
-	mu       sync.Mutex // guards the fields below
+	mu       sync.Mutex // guards removals
 	removals []removal  // in the order of their calls, including those of inner scopes
-	failed   []removal  // those of the inner scopes that have failed
 }
 
 // A removal is an invalidation that waits for the end of a scope. It counts as a running write of its engine.
@@ -41,6 +41,8 @@ type removal struct {
 	m        *Map // nil for tags
 	send     func(context.Context) error
 	keyBytes int // the memory of the keys or tags that send retains
+
+	queuedAt *atomic.Pointer[time.Time] // when a scope last queued its repeat; all its scopes share it
 }
 
 type commitScopeKey struct{}
@@ -54,6 +56,11 @@ func scopeOf(ctx context.Context) *commitScope {
 		return nil
 	}
 	c, _ := guard.Value(ctx, commitScopeKey{}).(*commitScope)
+	return c.innermostOpen()
+}
+
+// innermostOpen returns c, which may be nil, or if that has ended, the next scope around it that has not.
+func (c *commitScope) innermostOpen() *commitScope {
 	for c != nil && c.hasEnded.Load() {
 		c = c.outer
 	}
@@ -78,36 +85,22 @@ func (c *commitScope) collect(r removal) bool {
 	return true
 }
 
-// addFailed adds removals to the innermost of c and the scopes around it that has not ended, and reports whether there
-// is one. c may be nil.
-func (c *commitScope) addFailed(removals []removal) bool {
-	if c == nil {
-		return false
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.hasEnded.Load() {
-		return c.outer.addFailed(removals)
-	}
-	c.failed = append(c.failed, removals...)
-	return true
-}
-
 // end returns what c has collected.
-func (c *commitScope) end() (removals, failed []removal) {
+func (c *commitScope) end() []removal {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.hasEnded.Store(true)
 	OpenScopes.Add(-1)
-	removals, failed = c.removals, c.failed
-	c.removals, c.failed = nil, nil
-	return removals, failed
+	removals := c.removals
+	c.removals = nil
+	return removals
 }
 
 // sendAndCollect sends r, and adds it to each scope of ctx, because any of them may contain the commit. Within a scope,
 // it does not wait, because the transaction may hold locks. An error can still cause a rollback.
 func (r removal) sendAndCollect(ctx context.Context) error {
 	isCollected := false
+	r.queuedAt = new(atomic.Pointer[time.Time])
 	if !r.engine.IsClosed() {
 		for c := scopeOf(ctx); c != nil; c = c.outer {
 			isAdded := c.collect(r)

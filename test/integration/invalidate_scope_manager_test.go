@@ -89,18 +89,20 @@ func TestInvalidationInAFailedNestedScopeCountsOnce(t *testing.T) {
 	})
 }
 
-func TestFailedInnerScopeIsRepeatedAlthoughTheOuterSucceeds(t *testing.T) {
+// A long job wraps a transaction of its own.
+func TestFailedInnerScopeIsRepeatedWhileTheOuterRuns(t *testing.T) {
 	runRows(t, func(t *testing.T, s *rowService) {
 		ok(t, s.cache.AroundCommit(ctx, func(ctx context.Context) error {
 			wantErr(t, s.cache.AroundCommit(ctx, func(ctx context.Context) error {
 				return errors.Join(errRolledBack, s.rows.Invalidate(ctx, "k"))
 			}), errRolledBack)
+			awaitStores()
+			s.want("k", 0)
+			s.committed.Store(1)
+			time.Sleep(61 * time.Second)
+			s.want("k", 1)
 			return nil
 		}))
-		s.want("k", 0)
-		s.committed.Store(1)
-		time.Sleep(61 * time.Second)
-		s.want("k", 1)
 	})
 }
 
