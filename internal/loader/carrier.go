@@ -61,6 +61,7 @@ func (f *fetch) moveToCarrier(b *batch) bool {
 	}
 	carrier.flights = append(carrier.flights, b.values...) // their keys stay tracked until the write ends
 	shared.values = append(shared.values, b.values...)
+	shared.size += b.size
 	shared.unawaitedBytes += b.unawaitedBytes + carriedOverhead - goroutineOverhead
 	g.limits.unawaitedBytes.Add(carriedOverhead - goroutineOverhead)
 	f.Shared.WriteBacks.Add(-1)
@@ -76,7 +77,8 @@ func (f *fetch) mayCarry(other *fetch) bool {
 	a, b := f.batches[0], other.batches[0]
 	delay := b.loadEnd.Elapsed - a.loadEnd.Elapsed
 	isAlike := a.shard == b.shard && a.stamp.Period == b.stamp.Period && f.ttl == other.ttl
-	return isAlike && 0 <= delay && delay <= maxCarryDelay
+	fits := a.size+b.size <= command.OptionalBatchSize // or a call would wait for many writes
+	return isAlike && fits && 0 <= delay && delay <= maxCarryDelay
 }
 
 // awaitInterval waits until the write-back of b is due. From then on, it takes no more values.

@@ -59,6 +59,7 @@ type writeBackLimits struct {
 // A writeBack is what a batch has to write.
 type writeBack struct {
 	values, removals []*flight
+	size             int // of the values; see sizeOf
 	loadEnd          node.Moment
 	unawaitedBytes   int64         // its part of writeBackLimits.unawaitedBytes
 	hurry            chan struct{} // signals that a call waits for it
@@ -100,6 +101,7 @@ func (f *fetch) prepareWriteBack(b *batch) {
 			}
 		}
 	}
+	b.size = sizeOf(b.values...)
 	f.registerWriteBack(b) // first, so that a caller that finds a local value also finds its write-back
 	areKept := true
 	for _, fl := range cacheable {
@@ -307,7 +309,7 @@ func sizeOf(flights ...*flight) (size int) {
 }
 
 // memory returns the approximate memory that the write-back takes while it runs.
-func (p *writeBack) memory() int64 { return int64(sizeOf(p.values...) + goroutineOverhead) }
+func (p *writeBack) memory() int64 { return int64(p.size + goroutineOverhead) }
 
 // splitWrites divides the write-back into writes. The removals form one of their own, because they are not optional.
 func (p *writeBack) splitWrites() (writes [][]*flight) {
