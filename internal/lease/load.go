@@ -92,7 +92,7 @@ func (l *Load) schedule(d time.Duration, f func()) {
 func (l *Load) renew(since uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.held) == 0 || time.Since(l.busySince) >= l.renewFor {
+	if len(l.held) == 0 || l.client.manager.ctx.Err() != nil || time.Since(l.busySince) >= l.renewFor {
 		return
 	}
 	l.timer.Reset(pollInterval)
