@@ -51,9 +51,16 @@ func (r *request) isMorePatientThan(other *request) bool {
 	return other.hasDeadline || r.deadline.Before(other.deadline)
 }
 
-// awaitsTurn reports whether w leaves its key to the caller that has the turn, because that will at once load or leave.
-// A batch may do neither, if it first looks other keys up, or loads them.
-func (w *waiter) awaitsTurn() bool {
-	r, next := w.request, w.state.turn
+// yieldTurn reports whether w leaves its key to the caller that has the turn, because that will at once load or leave.
+// A batch may do neither, if it first loads other keys. If w is late, it passes a turn that nobody has.
+func (w *waiter) yieldTurn() bool {
+	r, k := w.request, w.state
+	if r.isLate && !r.IsLocal() { // the other's lookup could take longer than r has left
+		return false
+	}
+	if r.isLate && k.turn == nil {
+		k.passTurn(r.signature)
+	}
+	next := k.turn
 	return next != nil && next != r && next.signature == r.signature && !next.source.isMany() && !next.isLoading()
 }
