@@ -1,5 +1,15 @@
 // Command fleet prints a table of the leader's traffic and the latency of Invalidate in clusters of 3 to 100
-// instances. It runs in virtual time, so the results do not depend on the speed of the machine.
+// instances. It runs in virtual time, so the results do not depend on the speed of the machine. It takes about a
+// minute.
+//
+// All instances start together, with three static seeds and an empty cache, on links of 1 Gbit/s with a round trip of
+// 1 ms. The command counts what the leader sends, without TCP's headers or encryption; a message is one write to a
+// connection. The writes are single values of 100 bytes without a TTL, 50 per second, so none share a batch. "MB sent"
+// is the traffic until all have joined. The times exclude CPU time, so those of a lone Invalidate count its round
+// trips, which commit the removal and confirm that every instance has applied it.
+//
+// The idle traffic includes each instance's check-in, every 5 s. While any entry has a TTL, an idle leader also writes
+// a timestamp every second.
 package main
 
 import (

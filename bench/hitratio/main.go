@@ -1,7 +1,13 @@
 // Hitratio replays request traces through imdgo's eviction policies and through other caches, and prints
 // their hit ratios.
 //
-//	go run ./hitratio -traces DIR
+//	go run ./hitratio -traces DIR -svg hitratio/hitratio.svg
+//	go run ./hitratio -traces DIR -policies imdgo
+//	go run ./hitratio -traces DIR -only 2_pools,multi3,sprite,web07 -sizes 5,25 -scenarios S3FIFO
+//
+// DIR holds the public traces as NAME.u32.gz: one little-endian 32-bit key per request, compressed with gzip. They are
+// not in the repository; docs/benchmarks.md#hit-ratios names their authors. -only generated runs without them. imdgo's
+// results are deterministic.
 //
 // imdgo's policies are driven as in a single-node cache: a hit marks the entry as read, a miss adds an
 // entry, and entries are evicted in the policy's order until the cache is within its capacity. The other caches are
@@ -10,7 +16,14 @@
 // The baseline is Belady's optimal offline policy.
 //
 // With -scenarios, it instead replays the traces through imdgo's state machine, with entries of different
-// sizes and with two maps in one memory budget. See docs/benchmarks.md for the results.
+// sizes and with two maps in one memory budget. Each cell is the percentage of hits, as the mean over the budgets of
+// -sizes. With -scenarios LRU, that policy's additional 96 bytes per entry count against the budget. The scenarios are:
+//
+//   - sizes: Values have 16 bytes to 16 KiB, log-uniformly and regardless of their popularity.
+//   - sizes+scan: The same, and each request also writes a value of 16 bytes to the same map, which is never read.
+//   - unread map: Values have 200 bytes. Each request also writes one to a second map, which is never read.
+//   - two maps: Values have 200 bytes. Each request is followed by a Zipf request to a second map, and the hits of both
+//     maps count.
 package main
 
 import (

@@ -2,6 +2,15 @@
 // the soft limit that imdgo gives the garbage collector. The instances only pretend to be in a container, so one that
 // exceeds the limit is measured instead of killed. It requires Linux. See docs/memory.md.
 //
+// A run takes about six minutes. Each of three processes keeps a heap of its own alive, as one linked list, and the
+// cache is full of values of 1,000 bytes. For 4 s, they serve 600 requests per second together. A request allocates
+// 512 KiB and reads an entry, and every tenth also writes one. In a burst, each instance writes 64 values of 500 kB at
+// once. A soft limit that is "off" means GOMEMLIMIT=off.
+//
+// The peak is the highest of any instance in five alternating rounds, and the other numbers are medians. The instances
+// and the client share the machine, so one instance's collector also delays the others. The collector's time is Go's
+// estimate, and includes its work on idle CPUs.
+//
 // It is a program of its own, because the other systems of the benchmark would add to the resident memory.
 package main
 

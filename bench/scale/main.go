@@ -1,6 +1,25 @@
-// Command scale prints how the costs of a cache grow with its entries. Three processes fill a map, restart one at a
-// time, and invalidate a tag on half of the entries. It fails on an old value, a lost entry or a failed call. See
-// docs/benchmarks.md.
+// Command scale prints how the costs of a cache grow with its entries:
+//
+//	go run ./scale                                    # 100,000 entries
+//	go run ./scale -entries 100000,1000000,4000000    # needs about 8 GiB
+//	go run ./scale -entries 1000000 -partitioned
+//
+// Three processes fill a map with structs of a number and 40 bytes of text. Each entry has one of two tags. The
+// instances restart one at a time, and then one of them invalidates a tag, and so half of the entries. The budget is
+// 1 KiB per entry, and at least 64 MiB, so nothing is evicted. Each size runs once.
+//
+//   - A join lasts from the start of a process until it is ready. The table shows the longest of the three.
+//   - Bytes per entry are the growth of the live heap and of Stats.UsedBytes during the fill, for one copy of an entry.
+//     Both include the Raft log.
+//   - The longest calls are those of the instances that are ready. Each repeats a Get in the large map, and a Set and a
+//     miss of GetOrLoad in a small one, with pauses of 10 ms. So a shorter stall can go unnoticed.
+//   - The invalidation lasts from the call until the entries are freed, so that Len counts them on no instance.
+//
+// As soon as InvalidateTags returns, every instance reads 1,000 of the tag's keys, and the command fails if it finds
+// one. It also fails if a call does, or if an entry is lost in the restart or the invalidation.
+//
+// With -partitioned, both maps are partitioned. An invalidation then does not wait for the other instances, so they
+// read those keys with Linearizable.
 package main
 
 import (

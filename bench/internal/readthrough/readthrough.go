@@ -15,7 +15,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/load"
 )
 
-// Parameters common to all workloads. docs/benchmarks.md and the captions in package report quote them.
+// Parameters common to all workloads. bench/doc.go and the captions in package report quote them.
 const (
 	instances   = 3
 	updateShare = 0.01
@@ -40,7 +40,7 @@ type Workload struct {
 }
 
 // Workloads lists what the benchmark measures. At these rates, two cores are less than 60 % busy with any cache.
-// docs/benchmarks.md and the labels in package report quote the parameters.
+// bench/doc.go and the labels in package report quote the parameters.
 var Workloads = []Workload{
 	{"99x1-hot", 20_000, 1.6, 1, 500, 10 * time.Minute, time.Millisecond, oneWay, true},
 	{"90x5", 100_000, 1.2, 5, 300, 80 * time.Second, 10 * time.Millisecond, oneWay, false},

@@ -9,7 +9,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
 
-// The parameters of the incidents. docs/benchmarks.md and the texts in package report quote them.
+// The parameters of the incidents. bench/doc.go and the texts in package report quote them.
 const (
 	incidentInstances = 5
 	incidentRate      = 200 // requests per second

@@ -14,7 +14,7 @@ import (
 )
 
 // queryCases are the workloads whose database queries are counted. Each runs once per element of queryInstances,
-// which is appended to the case name, as in queries/expiry/3. docs/benchmarks.md quotes their parameters.
+// which is appended to the case name, as in queries/expiry/3. bench/doc.go quotes their parameters.
 var queryCases = []struct {
 	name, title string
 	workload    queries.Workload
