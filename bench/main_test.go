@@ -13,6 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/bench/internal/readthrough"
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/bench/internal/suite"
+	"github.com/inelpandzic/imdgo/bench/internal/system"
 )
 
 func TestMain(m *testing.M) {
@@ -220,6 +221,16 @@ func TestQueriesRunInChild(t *testing.T) {
 	}
 }
 
+func TestSetupDescribesClustersOnlyIfTheyRun(t *testing.T) {
+	for cases, want := range map[string]bool{"set/leader": true, "fault/writer": false, "incident": false} {
+		s := settings{options: suite.Options{Cases: []string{cases}, Systems: []system.System{{Title: "imdgo"}}}}
+		setup := strings.Join(newReport(s).Setup, "\n")
+		if strings.Contains(setup, "clusters:") != want {
+			t.Errorf("%s: got the setup %q; want a line on clusters: %v", cases, setup, want)
+		}
+	}
+}
+
 // workOnCopies changes to a directory with copies of the files that the recordings write, and returns their contents by
 // path.
 func workOnCopies(t *testing.T) map[string]string {
@@ -265,7 +276,7 @@ func redrawRecording(t *testing.T, rec recording) {
 
 // The test works on copies of the real documents, which must contain the markers.
 func TestRecordingRewritesOnlyItsOwnResults(t *testing.T) {
-	r := &report.Report{Versions: map[string]string{"github.com/inelpandzic/imdgo": "new-commit"}}
+	r := &report.Report{Versions: map[string]string{report.Module: "new-commit"}}
 	for _, rec := range recordings {
 		t.Run(rec.flag, func(t *testing.T) {
 			before := workOnCopies(t)
@@ -283,7 +294,7 @@ func TestRecordingRewritesOnlyItsOwnResults(t *testing.T) {
 				t.Errorf("%s must name the new commit once:\n%s", resultsPage, text)
 			}
 			hasChanged := readFile(t, readmePage) != before[readmePage]
-			hasHeadlines := rec.jsonPath == serviceJSON || rec.jsonPath == mainJSON
+			hasHeadlines := rec.block != report.FaultBlock
 			if hasChanged != hasHeadlines {
 				t.Errorf("%s has changed: %v, want %v", readmePage, hasChanged, hasHeadlines)
 			}

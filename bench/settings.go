@@ -29,14 +29,11 @@ type settings struct {
 	svgPath      string     // output path of the chart
 	steps        []settings // the runs of a recording; nil for a single run
 
-	block           report.Block // the part of markdownPath to replace
-	writesHeadlines bool         // update the figures in the project's README too
+	block report.Block // the part of resultsPage that a recording replaces; empty if no document is to change
 }
 
-// defaultCaches omits brokenCache.
+// defaultCaches omits report.BrokenCache.
 var defaultCaches = local.Names() + ",otter-pubsub"
-
-const brokenCache = "imdgo-no-invalidation"
 
 const usage = `Usage: go run . [flags]
 
@@ -46,7 +43,6 @@ Compares imdgo with its peers and prints the results. Flags:
 
 func parse(args []string, stderr io.Writer) (s settings, err error) {
 	s.args = args
-	s.block = report.MainBlock
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.Usage = func() {
@@ -55,7 +51,8 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	}
 	o := &s.options
 	systems := flags.String("systems", system.Names(), "systems to run")
-	caches := flags.String("caches", defaultCaches, "in-process caches to run; also "+brokenCache+", as a control")
+	caches := flags.String("caches", defaultCaches,
+		"in-process caches to run; also "+report.BrokenCache+", as a control")
 	cases := flags.String("cases", "", "case name prefixes to run, such as set, set/leader or "+
 		"set/leader/512; all if empty")
 	callers := flags.String("callers", "1,512", "numbers of concurrent callers")
@@ -108,7 +105,7 @@ func parse(args []string, stderr io.Writer) (s settings, err error) {
 	case *cases != "":
 		o.Cases = strings.Split(*cases, ",")
 		if caseErr := suite.CheckCases(*o); caseErr != nil {
-			err = errors.Join(err, fmt.Errorf("-cases: %w; docs/benchmarks.md lists them", caseErr))
+			err = errors.Join(err, fmt.Errorf("-cases: %w; go doc lists them", caseErr))
 		}
 	}
 	if err != nil {
@@ -180,7 +177,7 @@ func (s *settings) parseCaches(list string) error {
 	for name := range strings.SplitSeq(list, ",") {
 		reason, ok := cacheSkipReason(name)
 		if !ok {
-			return fmt.Errorf("-caches %q: want one of %s,%s", name, defaultCaches, brokenCache)
+			return fmt.Errorf("-caches %q: want one of %s,%s", name, defaultCaches, report.BrokenCache)
 		}
 		if reason != "" {
 			s.skipped = append(s.skipped, name+" is skipped: "+reason)
@@ -227,14 +224,14 @@ func (s settings) allSteps() []settings {
 	return s.steps
 }
 
-// hasClusters reports whether a selected case may run the systems as they describe themselves. The service with a
-// database does not: it has a single Redis server.
+// hasClusters reports whether a selected case runs the systems as they describe themselves, with the keys of -keys. The
+// service with a database does not, for example: it has rows, and a single Redis server.
 func (s settings) hasClusters() bool {
-	isOther := func(name string) bool {
-		isFault := name == report.FaultCase || name == report.HealingCase
-		return !isFault && !strings.HasPrefix(name+"/", report.DatabasePrefix)
+	isCluster := func(name string) bool {
+		group, _, _ := strings.Cut(name, "/")
+		return slices.Contains([]string{"set", "get", "failover", suite.CaseIdle}, group)
 	}
-	return len(s.options.Cases) == 0 || slices.ContainsFunc(s.options.Cases, isOther)
+	return len(s.options.Cases) == 0 || slices.ContainsFunc(s.options.Cases, isCluster)
 }
 
 // command returns the command line, quoted for a shell.
@@ -253,12 +250,9 @@ func (s settings) command() string {
 func newReport(s settings) *report.Report {
 	r := &report.Report{Command: s.command(), Start: time.Now(), Machine: report.ThisMachine(),
 		Versions: make(map[string]string)}
-	r.Setup = []string{fmt.Sprintf("clusters: a process for each node, with its callers; "+
-		"%d keys of 16 bytes, drawn uniformly; values of 100 bytes", s.options.Keys)}
 	var systems []string
 	for _, step := range s.allSteps() {
-		r.Setup = append(r.Setup, fmt.Sprintf("`%s` (rounds: up to %d; %v per load)", step.command(),
-			step.options.Rounds, step.options.Duration))
+		r.Setup = append(r.Setup, "`"+step.command()+"`")
 		maps.Copy(r.Versions, versions(step.options))
 		for _, sys := range step.options.Systems {
 			description := sys.Title + ": " + sys.Description
@@ -269,6 +263,10 @@ func newReport(s settings) *report.Report {
 		for _, text := range step.skipped {
 			r.Note(text)
 		}
+	}
+	if len(systems) > 0 {
+		r.Setup = append(r.Setup, fmt.Sprintf("clusters: a process for each node, with its callers; "+
+			"%d keys of 16 bytes, drawn uniformly; values of 100 bytes", s.options.Keys))
 	}
 	r.Setup = append(r.Setup, systems...)
 	return r

@@ -19,7 +19,7 @@ func versions(o suite.Options) map[string]string {
 			modules[m.Path] = m.Version
 		}
 	}
-	modules["github.com/inelpandzic/imdgo"] = report.Revision()
+	modules[report.Module] = report.Revision()
 	found := map[string]string{"Go": runtime.Version()}
 	for _, s := range o.Systems {
 		found[s.Module] = modules[s.Module]

@@ -14,7 +14,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/inelpandzic/imdgo/bench/internal/report"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -219,24 +218,18 @@ func TestRoundCountsWorkInTheBackground(t *testing.T) {
 	}
 }
 
-func TestPublishWritesTheWorstRowOfEachMethod(t *testing.T) {
+func TestWorstMethodsShowsEachMethodOnce(t *testing.T) {
 	var results []result
 	for _, r := range allRows() {
 		results = append(results, result{Name: r.name(), row: r})
 	}
-	path := filepath.Join(t.TempDir(), "results.md")
-	if err := os.WriteFile(path, []byte("before\n"+block+"\nold\n"+report.EndMarker+"\nafter\n"), 0o644); err != nil {
-		t.Fatal(err)
+	const top = 20
+	worst := worstMethods(results, top)
+	methods := make(map[string]bool)
+	for _, r := range worst {
+		methods[r.row.methods()[0]] = true
 	}
-	if err := publish(path, "caption", results); err != nil {
-		t.Fatal(err)
-	}
-	page := read(t, path)
-	for part, want := range map[string]int{
-		"before\n": 1, "\nold\n": 0, "caption": 1, "\nafter\n": 1, "\n| ": 1 + published, "| Map.Get,": 1,
-	} {
-		if got := strings.Count(page, part); got != want {
-			t.Errorf("%q appears %d times, want %d:\n%s", part, got, want, page)
-		}
+	if len(worst) != top || len(methods) != top {
+		t.Errorf("got %d rows of %d methods, want %d of each", len(worst), len(methods), top)
 	}
 }

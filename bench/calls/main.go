@@ -4,6 +4,14 @@
 //	go -C bench run ./calls
 //	go -C bench run ./calls -run '^Map.Get, hit/' -rounds 21
 //
+// The rows cover the three kinds of map, the untyped methods, both stores, the management API, the command and client
+// mode. Each call runs with small and large inputs, on one instance and on three. The removal of a member and the
+// recovery of a cluster are omitted, because they need a failure. A run takes about four minutes on two cores.
+//
+// -list prints the names of the rows, and -top 20 only the worst row of each of the 20 worst methods. To tune a call,
+// select it with -run, raise -rounds and pass -cpuprofile. -seed chooses the inputs, so that you can tune on one seed
+// and report another.
+//
 // A row is named call/inputs/instances. Three instances run in this process, with a secret, over loopback. One
 // goroutine makes the calls, on a follower. otter has a size limit and an expiry, and gets the same keys and values.
 // It runs at its best: with its coarse clock, and with GOMAXPROCS=1, because it would keep a spare core busy recording
@@ -12,6 +20,9 @@
 // The two sides of a row take turns in short rounds, so that a busy machine slows both, and the row reports the median
 // of the rounds' ratios. A round counts the CPU time and the allocations of the whole process until it is idle again.
 // So a write pays for all instances, and a miss pays for storing its value. The wall time is what the caller waits.
+//
+// The calls of a round follow each other without a pause, so the CPU's caches are warm on both sides. A hit with a
+// bound on staleness also saves two of its three readings of the system clock, if it follows another within 20 µs.
 //
 // A small heap is collected so often that otter's calls would mostly measure the collector. So the process keeps 64 MiB
 // alive, as a service does. Most rounds would then contain no collection, and a few a whole one. So the collector is
@@ -60,7 +71,6 @@ func run() error {
 	list := flag.Bool("list", false, "print the names of the rows, and run nothing")
 	top := flag.Int("top", 0, "print only the worst row of each of the `n` worst methods")
 	asJSON := flag.Bool("json", false, "print JSON")
-	write := flag.Bool("write", false, "write the worst rows into docs/results.md")
 	flag.Parse()
 	filter, err := regexp.Compile(*pattern)
 	if err != nil {
@@ -76,19 +86,13 @@ func run() error {
 		return errors.New("-rounds must be at least 1")
 	case s.profile != "" && len(rows) > 1:
 		return fmt.Errorf("-cpuprofile needs a single row, but %d match: see -list", len(rows))
-	case *write && *pattern != "":
-		return errors.New("-write needs all rows, so it excludes -run")
 	case *list:
 		for _, r := range rows {
 			fmt.Println(r.name())
 		}
 		return nil
 	}
-	caption := describe(s)
 	results, failures := runRows(s, rows)
-	if *write && failures == nil {
-		failures = publish(filepath.Join(sourceDir(), "../../docs/results.md"), caption, results)
-	}
 	if *top > 0 {
 		results = worstMethods(results, *top)
 	}

@@ -4,18 +4,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"text/tabwriter"
 
 	"github.com/inelpandzic/imdgo/bench/internal/report"
 )
-
-// block marks the place of the published rows.
-const block report.Block = "<!-- call results: written by the benchmark -->"
-
-// published is the number of rows in the block.
-const published = 20
 
 var columns = []string{"call/inputs/instances", "ratio", "CPU", "wall", "allocations", "floor", "its CPU",
 	"its allocations"}
@@ -59,31 +52,4 @@ func printJSON(out io.Writer, results []result) error {
 	e := json.NewEncoder(out)
 	e.SetIndent("", "\t")
 	return e.Encode(results)
-}
-
-// describe returns what a reader needs to repeat a run. Call it first, because it includes the machine's load.
-func describe(s settings) string {
-	command := fmt.Sprintf("go -C bench run ./calls -seed %d -rounds %d -time %v", s.seed, s.rounds, s.time)
-	return fmt.Sprintf("Measured at commit %s with `%s`.\nMachine: %s.",
-		report.Revision(), command, report.ThisMachine().Describe())
-}
-
-// publish writes the worst results into the block of a document.
-func publish(path, caption string, results []result) error {
-	document, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	if !block.IsIn(string(document)) {
-		return fmt.Errorf("%s lacks the lines %s and %s", path, block, report.EndMarker)
-	}
-	worst := worstMethods(results, published)
-	var text strings.Builder
-	fmt.Fprintf(&text, "Of %d rows, this is the worst one of each of the %d worst methods.\n%s\n\n", len(results),
-		len(worst), caption)
-	fmt.Fprintf(&text, "| %s |\n|---|--:|--:|--:|--:|---|--:|--:|\n", strings.Join(columns, " | "))
-	for _, r := range worst {
-		fmt.Fprintf(&text, "| %s |\n", strings.Join(r.cells(), " | "))
-	}
-	return os.WriteFile(path, []byte(block.Replace(string(document), text.String())), 0o644)
 }

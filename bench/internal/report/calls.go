@@ -17,6 +17,9 @@ var CallLabels = map[string]string{
 	"single/miss":     "a miss of GetOrLoad",
 }
 
+// hitWorkloads are the published workloads in which every call is a hit.
+var hitWorkloads = []string{"zipf/small", "zipf/full", "uniform/full", "uniform/partial"}
+
 // referenceCache is the cache to which the times of calls are related.
 const referenceCache = "otter coarse"
 

@@ -10,13 +10,25 @@ import (
 // builds in seconds, without the other caches.
 
 func TestReadmeShowsTheResults(t *testing.T) {
-	headlines := Headlines(readCommitted(t, "service.json"), readCommitted(t, "numbers.json"))
+	headlines := Headlines(readCommitted(t, "service.json"), readCommitted(t, "queries.json"),
+		readCommitted(t, "numbers.json"))
 	if strings.Contains(headlines, notMeasured) {
 		t.Errorf("the committed results lack a figure:\n%s", headlines)
 	}
 	readme := readFile(t, "../../../README.md")
 	if HeadlineBlock.Replace(readme, headlines) != readme {
 		t.Error("the README's figures are outdated: run go run . -numbers -from numbers.json")
+	}
+}
+
+func TestResultsPageShowsTheResults(t *testing.T) {
+	page := readFile(t, "../../../docs/results.md")
+	for name, block := range map[string]Block{
+		"service.json": ServiceBlock, "faults.json": FaultBlock, "queries.json": QueryBlock, "numbers.json": MainBlock,
+	} {
+		if block.Replace(page, Summary(readCommitted(t, name))) != page {
+			t.Errorf("the page does not show %s: see docs/benchmarks.md#run-the-benchmarks", name)
+		}
 	}
 }
 

@@ -21,6 +21,9 @@ func Duration(ns float64) string {
 	return threeDigits(ns/1e9) + " s"
 }
 
+// milliseconds formats nanoseconds in one unit, for figures that stand side by side.
+func milliseconds(ns float64) string { return threeDigits(ns/1e6) + " ms" }
+
 func threeDigits(v float64) string {
 	switch {
 	case v < 9.995:
@@ -70,7 +73,7 @@ func (m Metric) Format(v float64) string {
 		return fmt.Sprintf("%.0f B", v)
 	case Resident, LiveHeap:
 		return formatInt(v/(1<<20)) + " MiB"
-	case Collections, Queries, TotalQueries, PeakQueries, ExtraQueries, Reads, StaleReads, Retries:
+	case Collections, Queries, TotalQueries, PeakQueries, WrongReads, ExtraQueries, Reads, StaleReads, Retries:
 		return formatInt(v)
 	case CorePercent:
 		return fmt.Sprintf("%.2f %%", v)

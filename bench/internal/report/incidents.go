@@ -16,12 +16,18 @@ var IncidentLabels = map[string]string{
 	"incident/datadir":  "A dead member with a data directory",
 }
 
+const (
+	incidentsTitle   = "Database queries after an incident"
+	incidentsCaption = "Five instances serve 200 requests per second for 20 minutes: 240,000 reads of 2,000 keys " +
+		"(Zipf 0.9), with a TTL of an hour. Extra queries are those beyond the same cache's without an incident. " +
+		"A wrong read returns a value that a faulty release has loaded."
+)
+
 func (r *Report) incidentTable() table {
 	t := table{
-		title: "Database queries after an incident",
-		caption: "Five instances serve 200 requests per second for 20 minutes: 240,000 reads of 2,000 keys " +
-			"(Zipf 0.9), with a TTL of an hour. Extra queries are those beyond the same cache's without an incident.",
-		header: []string{"incident", "", "queries", "extra", "peak per second", "wrong reads"},
+		title:   incidentsTitle,
+		caption: incidentsCaption,
+		header:  []string{"incident", "", "queries", "extra", "peak per second", "wrong reads"},
 	}
 	for _, name := range r.cases("incident/") {
 		for _, cache := range r.systems(name) {

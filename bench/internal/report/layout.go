@@ -88,11 +88,27 @@ const imdgoName = "imdgo"
 
 // formatMedian returns the formatted median, or "" if it was not measured.
 func (r *Report) formatMedian(name, system string, m Metric) string {
-	v, ok := r.Lookup(name, system, m)
-	if !ok {
+	return r.medians(name, m, m.Format)(system)
+}
+
+// medians returns a function that formats a system's median in one case, or returns "" if it was not measured.
+func (r *Report) medians(name string, m Metric, format func(float64) string) func(system string) string {
+	return func(system string) string {
+		v, ok := r.Lookup(name, system, m)
+		if !ok {
+			return ""
+		}
+		return format(v)
+	}
+}
+
+// formatMax returns the highest value of any round, or "" if it was not measured.
+func (r *Report) formatMax(name, system string, m Metric) string {
+	f := r.find(name, system, m)
+	if f == nil {
 		return ""
 	}
-	return m.Format(v)
+	return m.Format(f.Max)
 }
 
 // formatRange returns the formatted median with the minimum and maximum.

@@ -58,11 +58,19 @@ func (m Machine) Describe() string {
 	if m.Load != "" {
 		text += "; initial load average " + m.Load
 	}
-	if m.StealPercent > 0 {
-		text += fmt.Sprintf("; steal time %.1f %%", m.StealPercent)
-	}
-	return text
+	return text + m.describeSteal()
 }
+
+// describeSteal returns a clause on the steal time, or "" if that is unknown.
+func (m Machine) describeSteal() string {
+	if m.StealPercent == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; steal time %.1f %%", m.StealPercent)
+}
+
+// Module is the key of imdgo's [Revision] in [Report.Versions].
+const Module = "github.com/inelpandzic/imdgo"
 
 // Revision returns the Git revision of the imdgo checkout.
 func Revision() string {

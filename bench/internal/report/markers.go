@@ -5,10 +5,11 @@ import "strings"
 // A Block is the marker with which generated results start in a document. They end with [EndMarker].
 type Block string
 
-// The blocks of the service with a database, of its faults, and of all other results.
+// The blocks of the service with a database, of its faults, of the queries in virtual time, and of all other results.
 const (
 	ServiceBlock Block = "<!-- service results: written by the benchmark -->"
 	FaultBlock   Block = "<!-- fault results: written by the benchmark -->"
+	QueryBlock   Block = "<!-- query results: written by the benchmark -->"
 	MainBlock    Block = "<!-- results: written by the benchmark -->"
 )
 

@@ -10,7 +10,7 @@ type queryWorkload struct {
 
 var queryWorkloads = []queryWorkload{
 	{"queries/expiry/", "Entries expire"},
-	{"queries/restart/", "Rolling restart"},
+	{"queries/restart/", "Rolling restart of one release"},
 	{"queries/memory/", "The data does not fit"},
 }
 

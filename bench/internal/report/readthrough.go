@@ -13,8 +13,14 @@ type databaseWorkload struct {
 	hasHotUpdates bool
 }
 
+// hotWorkload is the one that can show stale reads.
+const hotWorkload = DatabasePrefix + "99x1-hot"
+
+// BrokenCache invalidates nothing. It is the control for the counts of stale reads.
+const BrokenCache = "imdgo-no-invalidation"
+
 var databaseWorkloads = []databaseWorkload{
-	{DatabasePrefix + "99x1-hot", "Popular rows change, one read, 1 ms query", true},
+	{hotWorkload, "Popular rows change, one read, 1 ms query", true},
 	{DatabasePrefix + "90x5", "90 % hits, five reads, 10 ms query", false},
 	{DatabasePrefix + "99x5", "99 % hits, five reads, 1 ms query", false},
 	{DatabasePrefix + "99x1", "99 % hits, one read, 1 ms query", false},
@@ -25,13 +31,17 @@ var databaseWorkloads = []databaseWorkload{
 // chartWorkloads are those that the chart shows.
 var chartWorkloads = databaseWorkloads[:2]
 
-const pubSubName = "otter-pubsub"
+// The names of the local caches with and without invalidations through Redis.
+const (
+	pubSubName = "otter-pubsub"
+	otterName  = "otter"
+)
 
 // databaseCaches lists the caches that the chart compares, with their labels.
 var databaseCaches = []struct{ name, label string }{
 	{imdgoName, imdgoName},
 	{pubSubName, "otter with pub/sub"},
-	{"otter", "otter alone"},
+	{otterName, "otter alone"},
 	{"redis", "Redis"},
 	{"rueidis", "rueidis"},
 }
@@ -43,7 +53,7 @@ func (r *Report) latencyTable() table {
 			"The ratio is that of the mean to otter's.",
 		header: []string{"workload", "", "mean", "ratio", "p99", "mean of a request that updates", "a query took"},
 		rows: r.databaseRows(func(name, cache string) []string {
-			return []string{r.formatRange(name, cache, Mean), r.formatRatio(name, cache, "otter", Mean),
+			return []string{r.formatRange(name, cache, Mean), r.formatRatio(name, cache, otterName, Mean),
 				r.formatRange(name, cache, P99), r.formatRange(name, cache, UpdateTime),
 				r.formatMedian(name, cache, QueryTime)}
 		}),

@@ -174,23 +174,47 @@ func TestMarkdownNamesEachWorkloadOnce(t *testing.T) {
 	}
 }
 
-func TestHeadlinesCombineTwoReports(t *testing.T) {
+func TestHeadlinesCombineReports(t *testing.T) {
 	service := &Report{Machine: Machine{CPU: "one CPU", Cores: 2}}
 	for i, w := range databaseWorkloads {
-		service.Add(w.name, imdgoName, QueriesPerRead, float64(50+i))
-		service.Add(w.name, pubSubName, QueriesPerRead, 100)
+		service.Add(w.name, imdgoName, QueriesPerRead, float64(50+10*i))
+		service.Add(w.name, otterName, QueriesPerRead, 100)
+		service.Add(w.name, pubSubName, QueriesPerRead, 200)
 	}
-	service.Add(databaseWorkloads[0].name, imdgoName, Reads, 20_000)
-	service.Add(databaseWorkloads[0].name, imdgoName, StaleReads, 1)
-	main := &Report{Machine: Machine{CPU: "another", Cores: 4}}
-	main.Add("single/miss/1", imdgoName, Time, 50e3)
-	main.Add("single/miss/1", referenceCache, Time, 1500)
+	service.Add(hotWorkload, imdgoName, Reads, 20_000)
+	service.Add(hotWorkload, imdgoName, StaleReads, 1)
+	incidents := &Report{Machine: Machine{CPU: "another", Cores: 4}}
+	incidents.Add(Undisturbed, imdgoName, TotalQueries, 100)
+	incidents.Add("incident/deploy", imdgoName, TotalQueries, 1600)
+	incidents.Add("incident/deploy", imdgoName, WrongReads, 41_234)
+	incidents.Add("incident/deploy", otterName, WrongReads, 17_890)
 
-	got := strings.ReplaceAll(Headlines(service, main), "\n", " ")
-	for _, want := range []string{"| 0.05 | (not measured) |", "| 50.0 µs | 1.50 µs |", "45 to 50 % fewer",
-		"one CPU, 2 cores", "another, 4 cores"} {
+	got := strings.ReplaceAll(Headlines(service, incidents, service), "\n", " ")
+	for _, want := range []string{
+		"| 1 of 20,000 | (not measured) | (not measured) |",
+		"0 to 70 % fewer queries", // against both caches, and without the workload of the table
+		"1,500 extra queries",
+		"41,234 wrong reads, against otter's 17,890",
+		"(another, 4 cores or one CPU, 2 cores)",
+	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("the headlines lack %q:\n%s", want, got)
+		}
+	}
+}
+
+func TestSummaryShowsOnlyWhatWasMeasured(t *testing.T) {
+	r := sample()
+	r.Versions[Module] = "abc123"
+	got := Summary(r)
+	for _, want := range []string{"commit abc123", "Popular rows change", "The data does not fit", "Skipped cases"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the summary lacks %q:\n%s", want, got)
+		}
+	}
+	for _, unwanted := range []string{" – ", "Failover", "Entries expire | 10", databaseWorkloads[2].label} {
+		if strings.Contains(got, unwanted) {
+			t.Errorf("the summary has %q:\n%s", unwanted, got)
 		}
 	}
 }

@@ -47,7 +47,6 @@ func (r *Report) panels() []panel {
 	median := func(m Metric) func(name, cache string) (float64, bool) {
 		return func(name, cache string) (float64, bool) { return r.Lookup(name, cache, m) }
 	}
-	milliseconds := func(ns float64) string { return threeDigits(ns/1e6) + " ms" }
 	return []panel{
 		{"Reads", "mean latency", median(Mean), milliseconds, false},
 		{"Stale reads", "per 1,000 reads", r.stalePerThousand, countOrZero, true},

@@ -74,7 +74,7 @@ func (r *Report) formatVersions() string {
 	return strings.Join(text, ", ")
 }
 
-// Markdown writes the report's tables for a document.
+// Markdown writes all of the report's tables for a document.
 func Markdown(w io.Writer, r *Report) error {
 	out := bufio.NewWriter(w)
 	fmt.Fprintf(out, "From one run of `%s` on %s, %s (it took %s).\n", r.Command, r.Start.Format("2 January 2006"),
@@ -83,21 +83,29 @@ func Markdown(w io.Writer, r *Report) error {
 	for _, line := range r.Setup {
 		fmt.Fprintf(out, "- %s\n", line)
 	}
-	for _, t := range r.tables() {
-		fmt.Fprintf(out, "\n### %s\n\n", t.title)
-		if t.caption != "" {
-			fmt.Fprintf(out, "%s\n\n", t.caption)
+	r.writeSections(out, r.tables())
+	return out.Flush()
+}
+
+// writeSections writes a section of Markdown for each table that has rows, and one for the report's notes.
+func (r *Report) writeSections(w io.Writer, tables []table) {
+	for _, t := range tables {
+		if len(t.rows) == 0 {
+			continue
 		}
-		t.markdown(out)
+		fmt.Fprintf(w, "\n### %s\n\n", t.title)
+		if t.caption != "" {
+			fmt.Fprintf(w, "%s\n\n", t.caption)
+		}
+		t.markdown(w)
 	}
 	if len(r.Notes) > 0 {
-		fmt.Fprint(out, "\n### Skipped cases and failures\n\n")
+		fmt.Fprint(w, "\n### Skipped cases and failures\n\n")
 	}
 	for _, note := range r.Notes {
 		first, _, _ := strings.Cut(note, "\n") // the process output appears only in the JSON
-		fmt.Fprintf(out, "- %s\n", first)
+		fmt.Fprintf(w, "- %s\n", first)
 	}
-	return out.Flush()
 }
 
 func (t table) markdown(w io.Writer) {
