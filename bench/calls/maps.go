@@ -184,12 +184,29 @@ var mapStructKey = []call{
 	}}},
 }
 
-var mapWatch = []call{{"Map.Watch, a Set and its change", fresh, watchSets, otterSet[record]()}}
+var mapWatch = []call{
+	{"Map.Watch, a Set and its change", fresh, watchMap, otterSet[record]()},
+	{"Map.WatchKeys, a Set and its change", stored, watchKeys, otterSet[record]()},
+}
 
-func watchSets(f *fixture) side {
+type changeBatches = iter.Seq2[[]imdgo.Change[string, record], error]
+
+func watchMap(f *fixture) side {
 	m, c := openMap[record](f)
+	return watchSets(f, m, c, m.Watch)
+}
+
+func watchKeys(f *fixture) side {
+	m, c := openMap[record](f)
+	c.fill(f.keys) // before the watch starts, or a call would receive these changes instead of its own
+	c.fill = nil
+	return watchSets(f, m, c, func(ctx context.Context) changeBatches { return m.WatchKeys(ctx, f.keys...) })
+}
+
+// watchSets returns a side whose calls set a key, and wait until watch yields the change.
+func watchSets(f *fixture, m *imdgo.Map[string, record], c contents, watch func(context.Context) changeBatches) side {
 	limited, cancel := context.WithTimeout(ctx, patience+time.Duration(f.rounds)*4*f.time)
-	next, stop := iter.Pull2(m.Watch(limited))
+	next, stop := iter.Pull2(watch(limited))
 	f.atEnd(stop)
 	f.atEnd(cancel)
 	receive := func() int {
