@@ -439,6 +439,8 @@ func BenchmarkDurable(b *testing.B) {
 }
 
 // BenchmarkAppendAfterCompaction shows how the cost of a small append depends on the size of the last compaction.
+// To compare page sizes, force one in pageSizeFor. With pages of 4 KiB, an append took 25 ms after a compaction of
+// 2 GiB, about three times as long as with those of 16 KiB.
 func BenchmarkAppendAfterCompaction(b *testing.B) {
 	for _, mebibytes := range []int64{0, 256, 2048} {
 		b.Run(fmt.Sprintf("%dMiB", mebibytes), func(b *testing.B) {
