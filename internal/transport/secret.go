@@ -82,14 +82,29 @@ func newSecret(rounds int, secrets []string) (*TLS, error) {
 		return nil, err
 	}
 	chain[0] = leaf.Raw
-	t, err := NewTLS(&tls.Config{RootCAs: trusted, ServerName: secretDNSName,
-		Certificates: []tls.Certificate{{Certificate: chain, PrivateKey: key, Leaf: leaf}}})
+	cert := tls.Certificate{Certificate: chain, PrivateKey: key, Leaf: leaf}
+	if err := checkEd25519(&cert); err != nil {
+		return nil, err
+	}
+	t, err := NewTLS(&tls.Config{RootCAs: trusted, ServerName: secretDNSName, Certificates: []tls.Certificate{cert}})
 	if err != nil {
 		return nil, err
 	}
 	t.fromSecret = true
 	t.expiry.Store(0) // the certificate never needs renewal
 	return t, nil
+}
+
+// checkEd25519 returns an error if crypto/tls refuses to use cert. Each handshake would otherwise fail as if the
+// secrets differed.
+func checkEd25519(cert *tls.Certificate) error {
+	schemes := []tls.SignatureScheme{tls.Ed25519}
+	request := tls.CertificateRequestInfo{Version: tls.VersionTLS13, SignatureSchemes: schemes}
+	if err := request.SupportsCertificate(cert); err != nil {
+		return fmt.Errorf("a secret does not work with GODEBUG=tlsauth=pq or no256ecc, which forbid Ed25519: "+
+			"remove that setting, or use WithTLS (%w)", err)
+	}
+	return nil
 }
 
 // Clone returns a copy of t for another node in the same process. t must come from [NewSecret].
