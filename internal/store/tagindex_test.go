@@ -2,7 +2,10 @@ package store
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"runtime"
 	"testing"
+	"weak"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 )
@@ -27,4 +30,36 @@ func TestFilterOfTagsMissesNoTag(t *testing.T) {
 			t.Errorf("after the removal of all %d entries, MayHaveTag = %v, want %v", n, got, want)
 		}
 	}
+}
+
+// A tree that kept stale postings beyond the ends of its nodes would hold entries and keys that no budget counts.
+func TestTagIndexFreesRemovedEntries(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	var m Map
+	m.Init(new(ExpiryQueue), nil)
+	live := make([]*Entry, 1000)
+	var removed []weak.Pointer[Entry]
+	for i := range 4 * len(live) {
+		if oldest := live[i%len(live)]; oldest != nil {
+			m.Remove(oldest)
+			removed = append(removed, weak.Make(oldest))
+		}
+		var names []string
+		for j := range 10 {
+			names = append(names, fmt.Sprint(j, "/", random.IntN(5)))
+		}
+		v := NewValue(Header{Version: uint64(i + 1)}, nil, command.NewTags(names))
+		live[i%len(live)] = m.Insert(fmt.Sprint(i), v, 0)
+	}
+	runtime.GC()
+	alive := 0
+	for _, p := range removed {
+		if p.Value() != nil {
+			alive++
+		}
+	}
+	if alive != 0 {
+		t.Errorf("a map of %d entries keeps %d removed ones in memory", m.Len(), alive)
+	}
+	runtime.KeepAlive(&m)
 }
