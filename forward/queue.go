@@ -224,6 +224,9 @@ func (q *Queue) resolve(b *batch, results []command.Result, timestamp int64) {
 	q.gatherer.expect(b)
 	q.drop(b)
 	b.complete()
+	// Wake the sender even if no batch is left. It then usually runs after the callers that have just been woken, and
+	// takes their next writes together. If the first of those writes woke it, the scheduler would run it ahead of the
+	// other callers, and nearly every write would take a log entry of its own.
 	wait.Notify(q.wake)
 }
 
