@@ -29,7 +29,9 @@ type Change struct {
 	// Displaced is the overwritten value if its format differs from that of the new one, and nil otherwise.
 	Displaced *store.Value
 	Kind      ChangeKind
-	cost      uint32 // memory that the change retains, in bytes; cached to avoid reading the value
+	// Overwrites reports whether the change has stored a value in place of one that had not expired.
+	Overwrites bool
+	cost       uint32 // memory that the change retains, in bytes; cached to avoid reading the value
 }
 
 // changeSize is the size of a Change in bytes.
@@ -187,16 +189,16 @@ func (logs *ChangeLogs) Drop() bool {
 	return logs.shrink()
 }
 
-// record appends a change to the map's change logs, if there are any.
-func (s *mapState) record(kind ChangeKind, e *store.Entry, v, displaced *store.Value) {
+// record appends a change to the map's change logs, if there are any. old is the value that v overwrites, or nil.
+func (s *mapState) record(kind ChangeKind, e *store.Entry, v, old *store.Value) {
 	for _, l := range s.table.logs {
 		if l.mapType != s.mapType {
 			continue
 		}
-		c := Change{Entry: e, Value: v, Kind: kind, cost: uint32(changeSize + v.HeapBytes())}
-		c.Displaced = displaced
-		if displaced != nil {
-			c.cost += uint32(displaced.HeapBytes())
+		c := Change{Entry: e, Value: v, Kind: kind, Overwrites: old != nil, cost: uint32(changeSize + v.HeapBytes())}
+		if old != nil && old.Format() != v.Format() {
+			c.Displaced = old
+			c.cost += uint32(old.HeapBytes())
 		}
 		if kind != Stored {
 			c.cost += uint32(e.HeapBytes())

@@ -8,7 +8,6 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/encoding/value"
 	"github.com/inelpandzic/imdgo/internal/errs"
@@ -199,20 +198,4 @@ func (c *SchemaChecker) unreadableError(err error) error {
 		return fmt.Errorf("%w: %w", errs.ErrMapMismatch, e)
 	}
 	return fmt.Errorf("%w: value is not a valid %s: %w", errs.ErrMapMismatch, c.valueType, err)
-}
-
-// filterChange reports whether watchers should see a change. They do not see foreign values. If a foreign value
-// replaces a visible one, filterChange rewrites the change into a deletion and reports true.
-func (c *SchemaChecker) filterChange(change *fsm.Change) bool {
-	f := change.Value.Format()
-	if !c.IsForeign(f) {
-		return true
-	}
-	c.noteForeign(f)
-	if change.Displaced == nil || c.IsForeign(change.Displaced.Format()) {
-		return false
-	}
-	change.Kind = fsm.Deleted
-	change.Value = change.Displaced
-	return true
 }

@@ -133,18 +133,21 @@ func decodeChanges[K value.Key, V, C any](t *Typed[K, V], changes []fsm.Change,
 		if err != nil {
 			continue // K cannot hold the key
 		}
-		visible := t.m.Checker.filterChange(&c)
-		if !visible {
-			continue
-		}
 		v, err := t.decodeShared(t.table, c.Entry, c.Value)
 		if err != nil {
 			t.m.Checker.warnUnreadable(err)
-			if c.Kind == fsm.Stored {
-				c.Kind = fsm.Deleted // Get misses the entry
-			} else if isForeignError(err) {
-				continue
-			}
+		}
+		if isForeignError(err) && c.Displaced != nil { // for this map, the write has only removed the previous value
+			c = fsm.Change{Kind: fsm.Deleted, Entry: c.Entry, Value: c.Displaced}
+			v, err = t.decodeShared(t.table, c.Entry, c.Value)
+		}
+		// A refused rename has the format of a readable value, so it may have replaced one.
+		mayHideValue := c.Overwrites && isRenameError(err)
+		if isForeignError(err) && !mayHideValue {
+			continue
+		}
+		if err != nil && c.Kind == fsm.Stored {
+			c.Kind = fsm.Deleted // Get misses the entry
 		}
 		batch = append(batch, newChange(c.Kind, key, v, c.Value.Version()))
 	}

@@ -123,8 +123,13 @@ func TestReplicatedMapOmitsARenamedField(t *testing.T) {
 
 		w := startWatcher(t, next, nil)
 		ok(t, old.Delete(ctx, "deleted"))
+		ok(t, old.Set(ctx, "login", productV1{7}))
 		ok(t, old.Set(ctx, "new", productV1{9}))
 		wantResults(t, w.take(), "again, Deleted new {0}")
+
+		ok(t, open[string, productV2](t, c, "m").Set(ctx, "inherited", productV2{5}))
+		ok(t, old.Set(ctx, "inherited", productV1{6}))
+		wantResults(t, w.take(), "Set inherited {5}, Deleted inherited {5}")
 	})
 }
 
