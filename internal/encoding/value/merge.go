@@ -11,8 +11,9 @@ import (
 // Merge returns updated, an encoded struct, with the stored bytes restored for each top-level field that the
 // type does not know or that is unchanged, so that an update by one release preserves the fields of another.
 // Unless both values are structs that are stored by their fields, Merge returns updated as is. stored must have
-// been decoded successfully.
+// been decoded successfully. A plan that refuses renames drops some unknown zeros; see isRenamedZero.
 func (p *Plan) Merge(stored, updated []byte) ([]byte, error) {
+	refusesRenames := p.renames.refuses
 	p = p.target()
 	byName := isMap(stored[0]) && isMap(updated[0])
 	byPosition := isArray(stored[0]) && isArray(updated[0])
@@ -20,9 +21,16 @@ func (p *Plan) Merge(stored, updated []byte) ([]byte, error) {
 		return updated, nil
 	}
 	merged := p.splitFields(updated)
-	for _, old := range p.splitFields(stored) {
+	oldFields := p.splitFields(stored)
+	var missing []*field
+	if refusesRenames {
+		missing = p.missingFields(oldFields)
+	}
+	for _, old := range oldFields {
 		if old.field == nil {
-			merged = append(merged, old)
+			if !isRenamedZero(old.value, missing) {
+				merged = append(merged, old)
+			}
 			continue
 		}
 		i := slices.IndexFunc(merged, func(e encodedField) bool { return e.field == old.field })

@@ -76,30 +76,37 @@ func (d *decoder) checkRename(p *Plan, encoded []byte) error {
 // findRename compares the fields of an encoded struct with those of p.
 func (p *Plan) findRename(encoded []byte, mayRefuse bool) Rename {
 	r := Rename{Struct: p.typ}
-	var stored []*field
-	var unknownValues [][]byte
-	for _, e := range p.splitFields(encoded) {
-		if e.field != nil {
-			stored = append(stored, e.field)
-			continue
-		}
-		name, _ := text(e.name)
-		r.Unknown = append(r.Unknown, string(name))
-		unknownValues = append(unknownValues, e.value)
-	}
-	for i := range p.fields {
-		f := &p.fields[i]
-		if f.omitEmpty || slices.ContainsFunc(stored, f.isPartOf) {
-			continue
-		}
+	stored := p.splitFields(encoded)
+	missing := p.missingFields(stored)
+	for _, f := range missing {
 		r.Missing = append(r.Missing, f.name)
-		for n, name := range r.Unknown {
-			if mayRefuse && r.Refusal == nil && f.couldHold(name, unknownValues[n]) {
+	}
+	for _, e := range stored {
+		if e.field != nil {
+			continue
+		}
+		encodedName, _ := text(e.name)
+		name := string(encodedName)
+		r.Unknown = append(r.Unknown, name)
+		for _, f := range missing {
+			if mayRefuse && r.Refusal == nil && f.couldHold(name, e.value) {
 				r.Refusal = &RenameError{p.typ, name, f.name}
 			}
 		}
 	}
 	return r
+}
+
+// missingFields returns the fields that p always stores, and that an encoded struct lacks.
+func (p *Plan) missingFields(stored []encodedField) (missing []*field) {
+	for i := range p.fields {
+		f := &p.fields[i]
+		hasField := func(e encodedField) bool { return e.field != nil && f.isPartOf(e.field) }
+		if !f.omitEmpty && !slices.ContainsFunc(stored, hasField) {
+			missing = append(missing, f)
+		}
+	}
+	return missing
 }
 
 // couldHold reports whether f could be the field that is stored under another name, or a new struct around that field.
@@ -110,17 +117,40 @@ func (f *field) couldHold(name string, encoded []byte) bool {
 
 // decodesNonzero reports whether encoded is a value of the type, other than a zero or an empty one.
 func (p *Plan) decodesNonzero(encoded []byte) bool {
+	v, ok := p.tryDecode(encoded)
+	return ok && !isBlank(v)
+}
+
+// isRenamedZero reports whether encoded is a zero or an empty value that one of the missing fields could hold.
+//
+// Suppose that Banned is false, and a release has renamed it to Blocked. That entry is not refused, because it is read
+// correctly. But if an update set Blocked and kept Banned, no field would be missing any more. The releases would then
+// disagree without an error, and an alias would read the stale false.
+func isRenamedZero(encoded []byte, missing []*field) bool {
+	return slices.ContainsFunc(missing, func(f *field) bool {
+		_, fits := f.plan.tryDecode(encoded)
+		if !fits {
+			return false
+		}
+		v, ok := planOf(reflect.TypeFor[any](), untyped).tryDecode(encoded) // the field's type may ignore a part
+		return ok && (v.IsNil() || isBlank(v.Elem()))
+	})
+}
+
+// tryDecode decodes a value without looking for renames.
+func (p *Plan) tryDecode(encoded []byte) (v reflect.Value, ok bool) {
 	trial := *p
 	trial.renames = renamePolicy{} // a part of a recursive type can be its root
 	variable := reflect.New(p.typ)
-	if trial.decode(encoded, pointerOf(variable), valueLimits(encoded)) != nil {
-		return false
-	}
-	v := variable.Elem()
+	err := trial.decode(encoded, pointerOf(variable), valueLimits(encoded))
+	return variable.Elem(), err == nil
+}
+
+func isBlank(v reflect.Value) bool {
 	if v.Kind() == reflect.Slice || v.Kind() == reflect.Map {
-		return v.Len() > 0
+		return v.Len() == 0
 	}
-	return !v.IsZero()
+	return v.IsZero()
 }
 
 // isPartOf reports whether f is other, or a field that other inlines.

@@ -141,3 +141,36 @@ func TestRemovedFieldStartsNoSearchForARename(t *testing.T) {
 		t.Errorf("got %v allocations, want 0", allocations)
 	}
 }
+
+// With both names in an entry, no release would notice the rename, and the alias would read the old zero last.
+func TestMergeDropsTheZeroOfARenamedField(t *testing.T) {
+	type address struct{ City string }
+	type session struct {
+		Blocked bool
+		Roles   []string
+		Home    address
+	}
+	type object = map[string]any
+	const fields = `{"Blocked":true,"Roles":null,"Home":{"City":""}`
+	for _, test := range []struct {
+		stored object
+		want   string
+	}{
+		{object{"Banned": false}, fields + `}`},
+		{object{"Scopes": []string{}}, fields + `}`},
+		{object{"Banned": false, "Blocked": false}, fields + `,"Banned":false}`},
+		{object{"Visits": 0}, fields + `,"Visits":0}`},
+		{object{"Owner": object{"Name": "Ada"}}, fields + `,"Owner":{"Name":"Ada"}}`}, // Home would read it as zero
+	} {
+		plan := mustPlan[*session](t)
+		plan.RefuseRenames()
+		b, err := plan.Merge(encoded[any](t, test.stored)[1:], encoded(t, session{Blocked: true})[1:])
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := value.JSON(value.Msgpack, b)
+		if string(got) != test.want || err != nil {
+			t.Errorf("%v: got %s and the error %v, want %s", test.stored, got, err, test.want)
+		}
+	}
+}
