@@ -22,7 +22,7 @@ var baseline = sync.OnceValues(func() (releases []release, err error) {
 	return releases, nil
 })
 
-// earlierReleases returns the first release and, if there is another, the last. It skips t without the Git history.
+// earlierReleases returns the first release and the last. It skips t without the Git history.
 func earlierReleases(t *testing.T) []release {
 	t.Helper()
 	const noHistory = 3
