@@ -70,71 +70,71 @@ func (w *runningWrites) finish(ctx context.Context) error {
 }
 
 // CloseStarted returns a context that is canceled before Close waits for the running writes.
-func (s *Engine) CloseStarted() context.Context { return s.writes.closing }
+func (eng *Engine) CloseStarted() context.Context { return eng.writes.closing }
 
 // DiscardInvalidations keeps Close from waiting for pending invalidations, and from checking out.
-func (s *Engine) DiscardInvalidations() {
-	if s.checkIns != nil {
-		s.checkIns.Stop()
+func (eng *Engine) DiscardInvalidations() {
+	if eng.checkIns != nil {
+		eng.checkIns.Stop()
 	}
-	_ = s.invalidations.Flush(noWait) // the errors are kept, and Close returns them
-	_ = s.writes.finish(noWait)
+	_ = eng.invalidations.Flush(noWait) // the errors are kept, and Close returns them
+	_ = eng.writes.finish(noWait)
 }
 
 // beginClose waits for the running writes, then until the pending invalidations are applied, and marks the engine as
 // closed. If none is lost, it checks this process out. All but the first step share one timeout.
-func (s *Engine) beginClose(ctx context.Context) (wasClosed bool, lost error) {
-	running := s.writes.finish(ctx)
+func (eng *Engine) beginClose(ctx context.Context) (wasClosed bool, lost error) {
+	running := eng.writes.finish(ctx)
 	if running != nil {
-		s.node.StayMember()
+		eng.node.StayMember()
 	}
-	ctx, cancel := context.WithTimeout(ctx, max(s.Config.Timeout, minCloseTimeout))
+	ctx, cancel := context.WithTimeout(ctx, max(eng.Config.Timeout, minCloseTimeout))
 	defer cancel()
-	notRepeated := s.repeats.await(ctx)
+	notRepeated := eng.repeats.await(ctx)
 	// Wait even if the node has found no cluster so far. It may be about to, and the entries there would stay stale.
-	lost = errors.Join(running, notRepeated, s.invalidations.Flush(ctx))
-	wasClosed = s.closed.Swap(true)
+	lost = errors.Join(running, notRepeated, eng.invalidations.Flush(ctx))
+	wasClosed = eng.closed.Swap(true)
 	if lost != nil {
 		return wasClosed, lost
 	}
-	s.checkOutOnce.Do(func() { s.checkOut(ctx) })
-	if s.numWaiting.Load() > 0 { // stopping the node would end their wait early
-		s.node.Confirmations.Await(ctx)
+	eng.checkOutOnce.Do(func() { eng.checkOut(ctx) })
+	if eng.numWaiting.Load() > 0 { // stopping the node would end their wait early
+		eng.node.Confirmations.Await(ctx)
 	}
 	return wasClosed, nil
 }
 
 // Close stops the node. It calls stopObservers first, so that nothing reports on a stopped node.
-func (s *Engine) Close(stopObservers func()) error {
-	_, lost := s.beginClose(context.Background())
-	return errs.Wrap("closing", "", errors.Join(lost, s.shutDown(stopObservers, s.node.Close)))
+func (eng *Engine) Close(stopObservers func()) error {
+	_, lost := eng.beginClose(context.Background())
+	return errs.Wrap("closing", "", errors.Join(lost, eng.shutDown(stopObservers, eng.node.Close)))
 }
 
 // Leave is like Close, but also removes the node from its cluster.
-func (s *Engine) Leave(ctx context.Context, stopObservers func()) error {
-	if s.IsClient() {
-		return errs.Wrap("leaving", "", s.Err())
+func (eng *Engine) Leave(ctx context.Context, stopObservers func()) error {
+	if eng.IsClient() {
+		return errs.Wrap("leaving", "", eng.Err())
 	}
-	if !s.closed.Load() { // a closing node stays a member
-		s.node.AnnounceLeave()
+	if !eng.closed.Load() { // a closing node stays a member
+		eng.node.AnnounceLeave()
 	}
-	wasClosed, lost := s.beginClose(ctx)
+	wasClosed, lost := eng.beginClose(ctx)
 	if wasClosed {
 		return errs.Wrap("leaving", "", errs.ErrClosed)
 	}
-	err := s.shutDown(stopObservers, func() error { return s.node.Leave(ctx) })
+	err := eng.shutDown(stopObservers, func() error { return eng.node.Leave(ctx) })
 	return errs.Wrap("leaving", "", errors.Join(lost, err))
 }
 
-func (s *Engine) shutDown(stopObservers func(), stopNode func() error) error {
-	defer s.Config.Close()
-	s.goroutines.Close()
-	s.cancel()
+func (eng *Engine) shutDown(stopObservers func(), stopNode func() error) error {
+	defer eng.Config.Close()
+	eng.goroutines.Close()
+	eng.cancel()
 	stopObservers()
 	err := stopNode()
-	finished := wait.WithTimeout(maxCallbackWait, s.goroutines.Wait)
+	finished := wait.WithTimeout(maxCallbackWait, eng.goroutines.Wait)
 	if !finished {
-		s.Log.Warn("cache closed while a refresh or an Update callback was still running",
+		eng.Log.Warn("cache closed while a refresh or an Update callback was still running",
 			"event", "callback_still_running")
 	}
 	return err

@@ -21,12 +21,12 @@ const cancelDelay = 5 * time.Second
 
 // AroundCommit calls write in a new scope, and sends the scope's invalidations however write ends. It takes the
 // application's context, and whether that belongs to a load function.
-func (s *Engine) AroundCommit(ctx context.Context, isInLoad bool, write func(context.Context) error) (err error) {
-	s.writes.begin() // before the check: either Close sees this write, or the write sees Close
-	defer s.writes.end()
+func (eng *Engine) AroundCommit(ctx context.Context, isInLoad bool, write func(context.Context) error) (err error) {
+	eng.writes.begin() // before the check: either Close sees this write, or the write sees Close
+	defer eng.writes.end()
 	outer := scopeOf(ctx)
 	request := guard.Context(ctx)
-	if err := s.checkCommit(request, outer, write); err != nil {
+	if err := eng.checkCommit(request, outer, write); err != nil {
 		return errs.Wrap("starting a database write", "", err)
 	}
 
@@ -36,7 +36,7 @@ func (s *Engine) AroundCommit(ctx context.Context, isInLoad bool, write func(con
 	if outer != nil || isInLoad { // the outer scope has the delay, and a load's callers rely on its timeout
 		ctx, cancel = context.WithCancel(ctx)
 	} else {
-		ctx, cancel = s.delayCancel(context.WithoutCancel(ctx), request)
+		ctx, cancel = eng.delayCancel(context.WithoutCancel(ctx), request)
 	}
 	hasSucceeded := false // also after a panic
 	defer func() {
@@ -54,13 +54,13 @@ func (s *Engine) AroundCommit(ctx context.Context, isInLoad bool, write func(con
 }
 
 // checkCommit returns an error if write must not start.
-func (s *Engine) checkCommit(request context.Context, outer *commitScope, write func(context.Context) error) error {
+func (eng *Engine) checkCommit(request context.Context, outer *commitScope, write func(context.Context) error) error {
 	switch {
 	case write == nil:
 		return errs.Invalidf("function is nil")
-	case s.IsClosed():
+	case eng.IsClosed():
 		return errs.ErrClosed
-	case s.writes.isClosing() && outer == nil: // a running write may finish
+	case eng.writes.isClosing() && outer == nil: // a running write may finish
 		return errs.ErrClosed
 	case request.Err() != nil: // or each write of a loop would get its own cancelDelay, and the loop would never end
 		return errs.WithContext(request, errs.ErrTimeout)
@@ -69,7 +69,7 @@ func (s *Engine) checkCommit(request context.Context, outer *commitScope, write 
 }
 
 // delayCancel returns a child of ctx that is done cancelDelay after request.
-func (s *Engine) delayCancel(ctx, request context.Context) (context.Context, context.CancelFunc) {
+func (eng *Engine) delayCancel(ctx, request context.Context) (context.Context, context.CancelFunc) {
 	deadline, hasDeadline := request.Deadline()
 	var cancel context.CancelFunc
 	if hasDeadline {
@@ -77,7 +77,7 @@ func (s *Engine) delayCancel(ctx, request context.Context) (context.Context, con
 	} else {
 		ctx, cancel = context.WithCancel(ctx)
 	}
-	stop := panics.AfterDone(s.Fail, request, func() {
+	stop := panics.AfterDone(eng.Fail, request, func() {
 		if request.Err() == context.Canceled { // otherwise the deadline ends ctx, with the right error
 			wait.Sleep(ctx, cancelDelay)
 			cancel()

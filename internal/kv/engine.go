@@ -64,15 +64,15 @@ type Engine struct {
 
 // NewEngine returns an engine without a node. The caller must call Start.
 func NewEngine(cfg *config.Config) *Engine {
-	s := &Engine{Config: cfg}
-	s.goroutines.Fail = s.Fail
-	s.closing, s.cancel = context.WithCancel(context.Background())
-	s.writes.closing, s.writes.startClose = context.WithCancel(context.Background())
-	return s
+	eng := &Engine{Config: cfg}
+	eng.goroutines.Fail = eng.Fail
+	eng.closing, eng.cancel = context.WithCancel(context.Background())
+	eng.writes.closing, eng.writes.startClose = context.WithCancel(context.Background())
+	return eng
 }
 
 // Start starts the node, which the engine stops when it is closed. After an error, the listener is closed.
-func (s *Engine) Start(cfg node.Config) (*node.Node, error) {
+func (eng *Engine) Start(cfg node.Config) (*node.Node, error) {
 	n, err := node.New(cfg)
 	if err != nil {
 		if cfg.Listener != nil {
@@ -80,44 +80,44 @@ func (s *Engine) Start(cfg node.Config) (*node.Node, error) {
 		}
 		return nil, errs.Wrap("starting imdgo", "", err)
 	}
-	s.attach(n, cfg.Logger)
-	s.warnIfUnitless("", "WithDefaultTTL", s.Config.DefaultTTL)
-	s.Go(func() { s.registry.Run(s.closing) })
+	eng.attach(n, cfg.Logger)
+	eng.warnIfUnitless("", "WithDefaultTTL", eng.Config.DefaultTTL)
+	eng.Go(func() { eng.registry.Run(eng.closing) })
 	if cfg.Listener != nil || cfg.DataDir != "" { // otherwise the entries do not outlive their only writer
-		s.startCheckIns()
+		eng.startCheckIns()
 	} else {
 		n.StartServing(n.Process())
 	}
-	n.HandleClients(s.serveClient)
+	n.HandleClients(eng.serveClient)
 	return n, nil
 }
 
 // attach creates the parts of the engine that depend on its node.
-func (s *Engine) attach(n *node.Node, log hclog.Logger) {
-	s.Log = log
-	s.node = n
-	s.invalidations = invalidation.NewQueue(invalidation.Config{
+func (eng *Engine) attach(n *node.Node, log hclog.Logger) {
+	eng.Log = log
+	eng.node = n
+	eng.invalidations = invalidation.NewQueue(invalidation.Config{
 		Node:       n,
-		Cluster:    remover{n, &s.Counters},
+		Cluster:    remover{n, &eng.Counters},
 		Memory:     pendingMemory{n},
-		KeepsTags:  s.mayHaveTaggedSessions,
-		Goroutines: &s.goroutines,
-		Closing:    s.closing,
-		Timeout:    s.Config.Timeout,
-		Log:        s.Log,
-		LogLimiter: &s.LogLimiter,
+		KeepsTags:  eng.mayHaveTaggedSessions,
+		Goroutines: &eng.goroutines,
+		Closing:    eng.closing,
+		Timeout:    eng.Config.Timeout,
+		Log:        eng.Log,
+		LogLimiter: &eng.LogLimiter,
 	})
-	n.MetadataState().Local.OnShrink(s.invalidations.Shrink)
-	s.watchers = &watch.Registry{Closing: s.closing, Start: s.Go, Readable: s.checkServing,
-		IsExpired: n.Expired, Outage: n.Outage, Fail: s.Fail}
-	s.registry = registry.NewClient(n, &registryReplicas{n}, n.MetadataState().Registry, s.Log, &s.LogLimiter)
-	s.watermarks = &checkin.Watermarks{Node: n, Closing: s.closing, Go: s.Go}
+	n.MetadataState().Local.OnShrink(eng.invalidations.Shrink)
+	eng.watchers = &watch.Registry{Closing: eng.closing, Start: eng.Go, Readable: eng.checkServing,
+		IsExpired: n.Expired, Outage: n.Outage, Fail: eng.Fail}
+	eng.registry = registry.NewClient(n, &registryReplicas{n}, n.MetadataState().Registry, eng.Log, &eng.LogLimiter)
+	eng.watermarks = &checkin.Watermarks{Node: n, Closing: eng.closing, Go: eng.Go}
 }
 
 // orClosed replaces the error of a read with ErrClosed if the cache has closed meanwhile. Close ends such a read only
 // after the check-out, so it may fail for another reason first.
-func (s *Engine) orClosed(err error) error {
-	if err != nil && s.closed.Load() && !errors.Is(err, errs.ErrClosed) {
+func (eng *Engine) orClosed(err error) error {
+	if err != nil && eng.closed.Load() && !errors.Is(err, errs.ErrClosed) {
 		return errs.ErrClosed
 	}
 	return err
@@ -125,53 +125,55 @@ func (s *Engine) orClosed(err error) error {
 
 // PendingInvalidations returns the number of this node's invalidations that it has not yet seen applied,
 // and the age of the oldest.
-func (s *Engine) PendingInvalidations() (n int, age time.Duration) { return s.invalidations.Pending() }
+func (eng *Engine) PendingInvalidations() (n int, age time.Duration) {
+	return eng.invalidations.Pending()
+}
 
 // Go calls f in a goroutine that Close waits for. It returns false if the cache is closing.
-func (s *Engine) Go(f func()) bool { return s.goroutines.Go(f) }
+func (eng *Engine) Go(f func()) bool { return eng.goroutines.Go(f) }
 
 // Reuse is [Engine.Go] with [panics.Group.Reuse].
-func (s *Engine) Reuse(f func()) bool { return s.goroutines.Reuse(f) }
+func (eng *Engine) Reuse(f func()) bool { return eng.goroutines.Reuse(f) }
 
 // Closing returns a context that is canceled when the cache closes.
-func (s *Engine) Closing() context.Context { return s.closing }
+func (eng *Engine) Closing() context.Context { return eng.closing }
 
 // Fail stops the node after a panic in this package.
-func (s *Engine) Fail(err error) { s.node.Fail(err) }
+func (eng *Engine) Fail(err error) { eng.node.Fail(err) }
 
 // IsClosed reports whether the cache is closed.
-func (s *Engine) IsClosed() bool { return s.closed.Load() }
+func (eng *Engine) IsClosed() bool { return eng.closed.Load() }
 
 // Err returns an error if the cache is closed or the node failed.
-func (s *Engine) Err() error {
-	if s.closed.Load() {
+func (eng *Engine) Err() error {
+	if eng.closed.Load() {
 		return errs.ErrClosed
 	}
-	return s.node.Failure()
+	return eng.node.Failure()
 }
 
 // failOnPanic stops the node if recovered, the result of recover, is not nil. It reports whether it did.
-func (s *Engine) failOnPanic(recovered any) bool {
+func (eng *Engine) failOnPanic(recovered any) bool {
 	if recovered != nil {
-		s.Fail(panics.New(recovered))
+		eng.Fail(panics.New(recovered))
 	}
 	return recovered != nil
 }
 
 // CheckUsable returns an error if the cache is closed, the node failed, or ctx is done.
-func (s *Engine) CheckUsable(ctx context.Context) error {
-	if err := s.Err(); err != nil || ctx.Err() == nil {
+func (eng *Engine) CheckUsable(ctx context.Context) error {
+	if err := eng.Err(); err != nil || ctx.Err() == nil {
 		return err
 	}
 	return errs.WithContext(ctx, errs.ErrTimeout)
 }
 
 // WithTimeout applies the cache's timeout to ctx, unless ctx already has a deadline.
-func (s *Engine) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+func (eng *Engine) WithTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, s.Config.Timeout)
+	return context.WithTimeout(ctx, eng.Config.Timeout)
 }
 
 func ignoreClosed(err error) error {

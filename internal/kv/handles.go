@@ -92,12 +92,12 @@ func (m *Map) registration() fsm.Registration {
 }
 
 // CreateIfRegistered creates a map without entries, if a running process has it open.
-func (s *Engine) CreateIfRegistered(ctx context.Context, name string) error {
-	for id, r := range s.node.MetadataState().Registry.Registrations() {
+func (eng *Engine) CreateIfRegistered(ctx context.Context, name string) error {
+	for id, r := range eng.node.MetadataState().Registry.Registrations() {
 		if id.Name != name || len(r.Registrants) == 0 {
 			continue
 		}
-		_, err := s.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
+		_, err := eng.node.Do(ctx, 0, func(dst []byte, timeout uint64) []byte {
 			return command.AppendDelete(dst, timeout, command.Target{Type: id.Type, Name: name}, nil) // no keys
 		})
 		return errs.NotSent(err) // whatever the outcome, no entry has changed

@@ -37,12 +37,12 @@ func jointOf(ctx context.Context) *joint {
 	return j
 }
 
-// addTicket adds a ticket of s.
-func (j *joint) addTicket(s *Engine, t *invalidation.Ticket, everywhere bool) {
-	if j.waits[s] == nil {
-		j.waits[s] = new(jointWait)
+// addTicket adds a ticket of eng.
+func (j *joint) addTicket(eng *Engine, t *invalidation.Ticket, everywhere bool) {
+	if j.waits[eng] == nil {
+		j.waits[eng] = new(jointWait)
 	}
-	w := j.waits[s]
+	w := j.waits[eng]
 	w.tickets = append(w.tickets, t)
 	w.everywhere = w.everywhere || everywhere
 }
@@ -89,8 +89,8 @@ func sendTogether(waiting context.Context, removals []removal) (err error) {
 		}
 		j.requests = nil
 	}
-	for s, w := range j.waits {
-		err = cmp.Or(err, s.awaitJointly(waiting, *w))
+	for eng, w := range j.waits {
+		err = cmp.Or(err, eng.awaitJointly(waiting, *w))
 	}
 	return err
 }
@@ -118,8 +118,8 @@ func (r removal) sendRequest(request relay.Request) (err error) {
 	return r.m.Wrap("invalidating entries", err)
 }
 
-func (s *Engine) awaitJointly(ctx context.Context, w jointWait) (err error) {
-	defer errs.Catch(s.Fail, &err)
-	_, err = s.awaitTickets(ctx, w)
+func (eng *Engine) awaitJointly(ctx context.Context, w jointWait) (err error) {
+	defer errs.Catch(eng.Fail, &err)
+	_, err = eng.awaitTickets(ctx, w)
 	return errs.Wrap("invalidating entries", "", err)
 }

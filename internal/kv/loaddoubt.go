@@ -20,10 +20,12 @@ import (
 const partitionGapMargin = int64(time.Second)
 
 // BirthTime returns the time at which an entry was stored.
-func (s *Engine) BirthTime(b store.Birth) int64 { return b.PastTime(s.node.CoarseTime()) }
+func (eng *Engine) BirthTime(b store.Birth) int64 { return b.PastTime(eng.node.CoarseTime()) }
 
 // Age returns the time since an entry was stored.
-func (s *Engine) Age(b store.Birth) time.Duration { return max(-s.node.Remaining(s.BirthTime(b)), 0) }
+func (eng *Engine) Age(b store.Birth) time.Duration {
+	return max(-eng.node.Remaining(eng.BirthTime(b)), 0)
+}
 
 // mayNeedReload is a cheap test for an entry of a replicated map. If it is false, so are [Map.InDoubt] and
 // [Shard.PrecedesGap], and this node has not loaded a newer value than the entry's. Every hit of GetOrLoad runs it, and

@@ -28,8 +28,8 @@ func (s *Shard) Period() loaded.Period {
 }
 
 // metadataPeriod returns the current period of the metadata group on this node.
-func (s *Engine) metadataPeriod() loaded.Period {
-	n := s.node
+func (eng *Engine) metadataPeriod() loaded.Period {
+	n := eng.node
 	p := loaded.Period{Installs: n.MetadataState().Installs(), Outage: n.Outage(), HasReplica: true}
 	if p.Outage == 0 && n.AwaitsSnapshot() {
 		p.Outage = snapshotOutage

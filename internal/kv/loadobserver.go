@@ -11,8 +11,8 @@ import (
 // returned, but not yet stored.
 
 // HasWriteBacks reports whether this node is storing a loaded value of any map.
-func (s *Engine) HasWriteBacks() bool {
-	for _, r := range s.Counters.records.sweep() {
+func (eng *Engine) HasWriteBacks() bool {
+	for _, r := range eng.Counters.records.sweep() {
 		if r.shared.WriteBacks.Load() != 0 {
 			return true
 		}
@@ -72,16 +72,16 @@ func (m *Map) forget(keys ...Key) {
 }
 
 // ForgetAll tells the observer that this node is about to remove all entries of the named map.
-func (s *Engine) ForgetAll(name string) {
-	r := s.Counters.records.find(name)
+func (eng *Engine) ForgetAll(name string) {
+	r := eng.Counters.records.find(name)
 	if r != nil && r.shared.observed.Load() {
-		s.Observer.ForgetAll(name)
+		eng.Observer.ForgetAll(name)
 	}
 }
 
 // MaxLocalBytes returns the current memory limit of this node's unreplicated cache of loaded values. That
 // cache, the pending invalidations and the read tables share one budget; the tables get what the other two leave.
-func (s *Engine) MaxLocalBytes() int64 {
-	limit := s.node.MetadataState().Local.Limit()
-	return max(limit-pendingMemory{s.node}.Limit(), limit/2)
+func (eng *Engine) MaxLocalBytes() int64 {
+	limit := eng.node.MetadataState().Local.Limit()
+	return max(limit-pendingMemory{eng.node}.Limit(), limit/2)
 }

@@ -20,15 +20,15 @@ const budgetPerKeyTag = 4 * 64 * 16
 // InvalidateKeyTags is [Engine.InvalidateTags] for tags that only entries of m carry. If too many tags are pending, it
 // invalidates all of m instead. The queue would otherwise overflow, and remove the tagged entries of all maps.
 func (m *Map) InvalidateKeyTags(ctx context.Context, tags []string) error {
-	s := m.Engine
-	running := s.numKeyTags.Add(int64(len(tags)))
-	defer s.numKeyTags.Add(-int64(len(tags)))
-	mayOverflow := !s.IsClient() && running+s.invalidations.Tags().Len() > s.node.MemoryBudget()/budgetPerKeyTag
+	eng := m.Engine
+	running := eng.numKeyTags.Add(int64(len(tags)))
+	defer eng.numKeyTags.Add(-int64(len(tags)))
+	mayOverflow := !eng.IsClient() && running+eng.invalidations.Tags().Len() > eng.node.MemoryBudget()/budgetPerKeyTag
 	if mayOverflow && len(tags) > 0 {
 		return m.InvalidateAll(ctx)
 	}
-	_, err := s.InvalidateTags(ctx, tags)
-	if err == nil && s.IsClient() {
+	_, err := eng.InvalidateTags(ctx, tags)
+	if err == nil && eng.IsClient() {
 		err = m.sendKeys(ctx, []Key{{}}) // has no entry, but makes the cluster check the map's type
 	}
 	return m.Wrap("invalidating entries", cmp.Or(err, m.checkType()))

@@ -42,13 +42,13 @@ func (s *Shard) SetIfUnchanged(ctx context.Context, values []Loaded, since, tags
 }
 
 // awaitTime returns the cluster time. A node that has just started waits for it, for at most the cache's timeout.
-func (s *Engine) awaitTime() (int64, bool) {
-	if now, isKnown := s.node.Time(); isKnown {
+func (eng *Engine) awaitTime() (int64, bool) {
+	if now, isKnown := eng.node.Time(); isKnown {
 		return now, true
 	}
-	ctx, cancel := context.WithTimeout(s.closing, s.Config.Timeout)
+	ctx, cancel := context.WithTimeout(eng.closing, eng.Config.Timeout)
 	defer cancel()
-	return s.node.AwaitTime(ctx)
+	return eng.node.AwaitTime(ctx)
 }
 
 func (s *Shard) setIfUnchanged(ctx context.Context, values []Loaded, since, tagsSince uint64, loadedAt int64,

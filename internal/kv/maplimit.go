@@ -26,39 +26,39 @@ const (
 )
 
 // checkMapLimit returns ErrFull if the named map is new, and this process has no memory for it.
-func (s *Engine) checkMapLimit(name string) error {
-	if s.knowsMap(name) || !s.isAtMapLimit() {
+func (eng *Engine) checkMapLimit(name string) error {
+	if eng.knowsMap(name) || !eng.isAtMapLimit() {
 		return nil
 	}
-	s.Counters.records.sweep() // maps may have been dropped
-	if !s.isAtMapLimit() || !s.catchUpOnMaps() || s.knowsMap(name) {
+	eng.Counters.records.sweep() // maps may have been dropped
+	if !eng.isAtMapLimit() || !eng.catchUpOnMaps() || eng.knowsMap(name) {
 		return nil
 	}
 	return fmt.Errorf("%w: there are %d maps, whose fixed cost of %d KiB each fills the memory budget: use one map "+
-		"with the tenant in the key, drop unused maps, or raise the budget", errs.ErrFull, s.numMaps(), mapCost>>10)
+		"with the tenant in the key, drop unused maps, or raise the budget", errs.ErrFull, eng.numMaps(), mapCost>>10)
 }
 
 // knowsMap reports whether this node holds a map, or this process has it open.
-func (s *Engine) knowsMap(name string) bool {
-	return s.Counters.records.isInUse(name) || s.node.Find(name) != nil
+func (eng *Engine) knowsMap(name string) bool {
+	return eng.Counters.records.isInUse(name) || eng.node.Find(name) != nil
 }
 
-func (s *Engine) isAtMapLimit() bool {
-	return s.Counters.records.numInUse() > minMaps && int64(s.numMaps()+1)*mapCost > s.node.MemoryBudget()
+func (eng *Engine) isAtMapLimit() bool {
+	return eng.Counters.records.numInUse() > minMaps && int64(eng.numMaps()+1)*mapCost > eng.node.MemoryBudget()
 }
 
 // numMaps returns an upper bound for the number of times that this process pays mapCost. It pays one part for each map
 // that it has open, and the other for each that exists.
-func (s *Engine) numMaps() int {
-	return max(s.Counters.records.numInUse(), s.node.MetadataState().NumMaps())
+func (eng *Engine) numMaps() int {
+	return max(eng.Counters.records.numInUse(), eng.node.MetadataState().NumMaps())
 }
 
 // catchUpOnMaps waits until this node holds all maps that exist, and reports whether it does.
-func (s *Engine) catchUpOnMaps() bool {
-	if s.IsClient() || s.checkServing() != nil || s.node.Outage() != 0 {
+func (eng *Engine) catchUpOnMaps() bool {
+	if eng.IsClient() || eng.checkServing() != nil || eng.node.Outage() != 0 {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(s.closing, maxCatchUpWait)
+	ctx, cancel := context.WithTimeout(eng.closing, maxCatchUpWait)
 	defer cancel()
-	return s.node.Reads.Barrier(ctx) == nil
+	return eng.node.Reads.Barrier(ctx) == nil
 }

@@ -8,30 +8,30 @@ import (
 // This file tells whether there are entries that nothing can reload, such as sessions.
 
 // noteNoEvictionMap records that this process has opened a map with the policy NoEviction.
-func (s *Engine) noteNoEvictionMap(name string, hasTags bool) {
-	s.hasNoEvictionMap.Store(true)
+func (eng *Engine) noteNoEvictionMap(name string, hasTags bool) {
+	eng.hasNoEvictionMap.Store(true)
 	if hasTags {
-		s.hasTaggedSessions.Store(true)
+		eng.hasTaggedSessions.Store(true)
 	} else {
-		s.untaggedMaps.Store(name, nil)
+		eng.untaggedMaps.Store(name, nil)
 	}
 }
 
 // HasNoEvictionMap reports whether this process has opened a map with the policy NoEviction.
-func (s *Engine) HasNoEvictionMap() bool { return s.hasNoEvictionMap.Load() }
+func (eng *Engine) HasNoEvictionMap() bool { return eng.hasNoEvictionMap.Load() }
 
 // mayHaveTaggedSessions reports whether a map without eviction may hold tagged entries. The registry does not record
 // tags, so a map counts unless this process has opened it without them.
-func (s *Engine) mayHaveTaggedSessions() bool {
-	if s.hasTaggedSessions.Load() {
+func (eng *Engine) mayHaveTaggedSessions() bool {
+	if eng.hasTaggedSessions.Load() {
 		return true
 	}
-	registrations := s.node.MetadataState().Registry.Registrations()
-	if len(registrations) == 0 && !s.node.IsServing() { // it has yet to learn the maps of its cluster
+	registrations := eng.node.MetadataState().Registry.Registrations()
+	if len(registrations) == 0 && !eng.node.IsServing() { // it has yet to learn the maps of its cluster
 		return true
 	}
 	for id, r := range registrations {
-		_, isUntagged := s.untaggedMaps.Load(id.Name)
+		_, isUntagged := eng.untaggedMaps.Load(id.Name)
 		if hasNoEviction(r) && !isUntagged {
 			return true
 		}

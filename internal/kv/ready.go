@@ -14,31 +14,31 @@ import (
 // This file tells whether a node can serve, and waits until it can.
 
 // WaitReady waits until this node can serve reads and writes, or until a member accepts this client.
-func (s *Engine) WaitReady(ctx context.Context) (err error) {
-	defer errs.Catch(s.Fail, &err)
-	err = s.waitReady(ctx)
+func (eng *Engine) WaitReady(ctx context.Context) (err error) {
+	defer errs.Catch(eng.Fail, &err)
+	err = eng.waitReady(ctx)
 	if errors.Is(err, context.Canceled) && errors.Is(err, errs.ErrNoLeader) { // after ErrNoLeader, a program may serve
 		return fmt.Errorf("%w: %v", errs.ErrCanceled, err)
 	}
 	return err
 }
 
-func (s *Engine) waitReady(ctx context.Context) error {
-	if s.IsClient() {
-		return errs.Wrap("waiting for a member", "", s.callMembers(ctx, s.client.Ping))
+func (eng *Engine) waitReady(ctx context.Context) error {
+	if eng.IsClient() {
+		return errs.Wrap("waiting for a member", "", eng.callMembers(ctx, eng.client.Ping))
 	}
-	ctx, cancel := s.WithTimeout(ctx)
+	ctx, cancel := eng.WithTimeout(ctx)
 	defer cancel()
-	return errs.Wrap("waiting for readiness", "", s.orClosed(s.awaitReady(ctx)))
+	return errs.Wrap("waiting for readiness", "", eng.orClosed(eng.awaitReady(ctx)))
 }
 
 // awaitReady waits until the node is ready, and has checked in.
-func (s *Engine) awaitReady(ctx context.Context) error {
+func (eng *Engine) awaitReady(ctx context.Context) error {
 	for {
-		if err := s.node.Readiness.WaitReady(ctx); err != nil || s.checkIns == nil {
+		if err := eng.node.Readiness.WaitReady(ctx); err != nil || eng.checkIns == nil {
 			return err
 		}
-		err := s.checkIns.CheckIn(forward.WaitForLeader(ctx))
+		err := eng.checkIns.CheckIn(forward.WaitForLeader(ctx))
 		if err == nil || errors.Is(err, errs.ErrTooLarge) {
 			return err
 		}
@@ -50,26 +50,26 @@ func (s *Engine) awaitReady(ctx context.Context) error {
 }
 
 // Readable returns nil if this node can serve local reads; see [node.Readiness.Serviceable].
-func (s *Engine) Readable() (err error) {
-	defer errs.Catch(s.Fail, &err)
-	if err := s.Err(); err != nil {
+func (eng *Engine) Readable() (err error) {
+	defer errs.Catch(eng.Fail, &err)
+	if err := eng.Err(); err != nil {
 		return errs.Wrap("checking local reads", "", err)
 	}
-	if err := s.node.Readiness.Serviceable(); err != nil {
+	if err := eng.node.Readiness.Serviceable(); err != nil {
 		return errs.Wrap("checking local reads", "", err)
 	}
-	if s.awaitsCheckIn() && s.node.Readiness.Readable() == nil {
+	if eng.awaitsCheckIn() && eng.node.Readiness.Readable() == nil {
 		return errs.Wrap("checking local reads", "", errNotCheckedIn)
 	}
 	return nil
 }
 
 // checkServing returns nil if Get finds the cluster's entries.
-func (s *Engine) checkServing() error {
-	if err := s.node.Readiness.Readable(); err != nil {
+func (eng *Engine) checkServing() error {
+	if err := eng.node.Readiness.Readable(); err != nil {
 		return err
 	}
-	if !s.node.IsServing() {
+	if !eng.node.IsServing() {
 		return errNotCheckedIn
 	}
 	return nil
@@ -77,13 +77,13 @@ func (s *Engine) checkServing() error {
 
 // AwaitMap waits until this node can speak for the cluster about a map. A node that is starting, or has missed the
 // map's first write, would otherwise report that the map or its entries do not exist.
-func (s *Engine) AwaitMap(ctx context.Context, name string) error {
-	if s.IsClient() || (s.checkServing() == nil && s.node.Find(name) != nil) {
+func (eng *Engine) AwaitMap(ctx context.Context, name string) error {
+	if eng.IsClient() || (eng.checkServing() == nil && eng.node.Find(name) != nil) {
 		return nil
 	}
-	if _, err := s.node.Reads.Await(ctx, node.Guarantee{Linearizable: true}); err != nil {
-		return s.orClosed(err)
+	if _, err := eng.node.Reads.Await(ctx, node.Guarantee{Linearizable: true}); err != nil {
+		return eng.orClosed(err)
 	}
-	s.ensureServing(ctx)
+	eng.ensureServing(ctx)
 	return nil
 }

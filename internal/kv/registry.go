@@ -15,24 +15,24 @@ import (
 // This file connects package registry to the node.
 
 // MismatchedMaps implements [registry.Client.Mismatched].
-func (s *Engine) MismatchedMaps() []string { return s.registry.Mismatched() }
+func (eng *Engine) MismatchedMaps() []string { return eng.registry.Mismatched() }
 
 // freeName tries to drop a map that exists with another type than want. It returns ErrMapMismatch only if the map is
 // used locally. Its registrants may have exited, and a program that fails to start would never retire them.
-func (s *Engine) freeName(table *fsm.Table, want command.MapType) (err error) {
-	defer errs.Catch(s.Fail, &err)
+func (eng *Engine) freeName(table *fsm.Table, want command.MapType) (err error) {
+	defer errs.Catch(eng.Fail, &err)
 	known, exists := table.Kind()
 	if !exists || known == want {
 		return nil
 	}
 	id := fsm.MapID{Name: table.Name(), Type: known}
-	if s.registry.IsUsedLocally(id) {
+	if eng.registry.IsUsedLocally(id) {
 		return checkType(table, want)
 	}
-	ctx, cancel := s.WithTimeout(s.closing)
+	ctx, cancel := eng.WithTimeout(eng.closing)
 	defer cancel()
-	if err := s.registry.DropUnused(ctx, id); err != nil {
-		s.Log.Debug("failed to drop an unused map; retrying in the background", "map", id.Name, "error", err)
+	if err := eng.registry.DropUnused(ctx, id); err != nil {
+		eng.Log.Debug("failed to drop an unused map; retrying in the background", "map", id.Name, "error", err)
 	}
 	return nil
 }

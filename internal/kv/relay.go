@@ -16,9 +16,9 @@ import (
 // This file serves the requests of clients on a member.
 
 // serveClient serves a connection from a client.
-func (s *Engine) serveClient(conn net.Conn) {
-	if err := relay.Serve(conn, s.relayRemoval); err != nil {
-		s.Log.Debug("failed to serve a client", "from", conn.RemoteAddr(), "error", err)
+func (eng *Engine) serveClient(conn net.Conn) {
+	if err := relay.Serve(conn, eng.relayRemoval); err != nil {
+		eng.Log.Debug("failed to serve a client", "from", conn.RemoteAddr(), "error", err)
 	}
 }
 
@@ -26,35 +26,35 @@ var errWaitInterrupted = errors.New("lost the leader while waiting for the other
 
 // relayRemoval commits a client's removal, and waits for the other members. It bypasses the queue of invalidations,
 // where a client could hide this node's entries, delay its check-ins, or cause an overflow.
-func (s *Engine) relayRemoval(r relay.Request) error {
-	if s.node.Outage() != 0 {
+func (eng *Engine) relayRemoval(r relay.Request) error {
+	if eng.node.Outage() != 0 {
 		return errs.ErrNoLeader
 	}
-	cluster := s.node.Cluster()
-	ctx, cancel := context.WithTimeout(s.closing, relay.CommitTimeout)
+	cluster := eng.node.Cluster()
+	ctx, cancel := context.WithTimeout(eng.closing, relay.CommitTimeout)
 	defer cancel()
 	if r.IsEmpty() {
-		return s.checkQuorum(ctx)
+		return eng.checkQuorum(ctx)
 	}
-	if err := (remover{s.node, &s.Counters}).removeEverywhere(ctx, r); err != nil {
+	if err := (remover{eng.node, &eng.Counters}).removeEverywhere(ctx, r); err != nil {
 		return err
 	}
-	s.Counters.Invalidations.Add(uint64(len(r.Keys) + len(r.Tags)))
+	eng.Counters.Invalidations.Add(uint64(len(r.Keys) + len(r.Tags)))
 	if r.All {
-		s.Counters.Invalidations.Add(1)
+		eng.Counters.Invalidations.Add(1)
 	}
-	s.node.Confirmations.Await(s.closing)
+	eng.node.Confirmations.Await(eng.closing)
 	// Each of these ends the wait early, so the client must repeat its request.
-	if s.node.Outage() != 0 || s.node.Cluster() != cluster {
+	if eng.node.Outage() != 0 || eng.node.Cluster() != cluster {
 		return errWaitInterrupted
 	}
-	return s.Err()
+	return eng.Err()
 }
 
 // checkQuorum answers a client's ping. The absence of an outage would prove too little: a node notices one only after a
 // second, even after its start.
-func (s *Engine) checkQuorum(ctx context.Context) error {
-	if err := s.node.Reads.Barrier(ctx); err != nil {
+func (eng *Engine) checkQuorum(ctx context.Context) error {
+	if err := eng.node.Reads.Barrier(ctx); err != nil {
 		return fmt.Errorf("%w: could not reach a quorum: %v", errs.ErrNoLeader, err)
 	}
 	return nil

@@ -13,30 +13,30 @@ import (
 const releaseCheckInterval = time.Second
 
 // startWatchingReleases registers this process's release in the background, and then watches for the end of any.
-func (s *Engine) startWatchingReleases() {
-	identify := release.Identify(s.Config.DefaultTTL)
-	watcher := release.NewWatcher(s.node)
-	s.Go(func() {
+func (eng *Engine) startWatchingReleases() {
+	identify := release.Identify(eng.Config.DefaultTTL)
+	watcher := release.NewWatcher(eng.node)
+	eng.Go(func() {
 		own, err := identify()
 		if err != nil {
-			s.Log.Warn("cannot read the executable, so each restart counts as a new release, and causes reloads",
+			eng.Log.Warn("cannot read the executable, so each restart counts as a new release, and causes reloads",
 				"event", "executable_unreadable", "error", err)
 		}
-		s.registry.Open(release.MapID, nil, own.Schemas()...)
-		wait.Every(s.closing, releaseCheckInterval, func(ctx context.Context) {
-			ctx, cancel := s.WithTimeout(ctx)
+		eng.registry.Open(release.MapID, nil, own.Schemas()...)
+		wait.Every(eng.closing, releaseCheckInterval, func(ctx context.Context) {
+			ctx, cancel := eng.WithTimeout(ctx)
 			defer cancel()
 			if err := watcher.Check(ctx); err != nil {
-				s.Log.Debug("failed to check for the end of a release; retrying", "error", err)
+				eng.Log.Debug("failed to check for the end of a release; retrying", "error", err)
 			}
 		})
 	})
 }
 
 // Releases returns the names of the members' releases, by node ID. A member whose release is unknown is missing.
-func (s *Engine) Releases() map[string]string {
+func (eng *Engine) Releases() map[string]string {
 	names := make(map[string]string)
-	for p, r := range release.Registered(s.node.MetadataState().Registry) {
+	for p, r := range release.Registered(eng.node.MetadataState().Registry) {
 		names[p.Member] = r.String()
 	}
 	return names

@@ -84,19 +84,19 @@ func queueRepeats(removals []removal) {
 }
 
 // queueRepeat has r sent again after repeatDelay, or when Close starts.
-func (s *Engine) queueRepeat(r removal, bytes int) {
-	if s.IsClient() || s.IsClosed() { // neither works in the background
+func (eng *Engine) queueRepeat(r removal, bytes int) {
+	if eng.IsClient() || eng.IsClosed() { // neither works in the background
 		return
 	}
-	q := &s.repeats
+	q := &eng.repeats
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.bytes >= maxRepeatBytes {
-		s.warnNotRepeated(errTooManyRepeats)
+		eng.warnNotRepeated(errTooManyRepeats)
 		return
 	}
 	if len(q.repeats) == 0 {
-		isStarted := s.Go(s.sendRepeats)
+		isStarted := eng.Go(eng.sendRepeats)
 		if !isStarted {
 			return
 		}
@@ -106,22 +106,22 @@ func (s *Engine) queueRepeat(r removal, bytes int) {
 }
 
 // sendRepeats serves the queue until it is empty.
-func (s *Engine) sendRepeats() {
+func (eng *Engine) sendRepeats() {
 	for hasMore := true; hasMore; {
-		r := s.repeats.first()
-		wait.Sleep(s.writes.closing, time.Until(r.due))
+		r := eng.repeats.first()
+		wait.Sleep(eng.writes.closing, time.Until(r.due))
 		if r.mayRepeat() { // only now, because any instance may have opened such a map meanwhile
 			if err := sendTogether(noWait, []removal{r.removal}); err != nil {
-				s.warnNotRepeated(err)
+				eng.warnNotRepeated(err)
 			}
 		}
-		hasMore = s.repeats.dropFirst()
+		hasMore = eng.repeats.dropFirst()
 	}
 }
 
-func (s *Engine) warnNotRepeated(err error) {
-	if s.LogLimiter.Allow("repeat") {
-		s.Log.Warn("did not repeat the invalidations of a failed database write, so a late commit can stay stale",
+func (eng *Engine) warnNotRepeated(err error) {
+	if eng.LogLimiter.Allow("repeat") {
+		eng.Log.Warn("did not repeat the invalidations of a failed database write, so a late commit can stay stale",
 			"event", "invalidations_not_repeated", "error", err)
 	}
 }

@@ -52,7 +52,7 @@ type partitionRouter struct {
 	unroutable bool
 }
 
-func newPartitionRouter(s *Engine, target command.Target, keyed bool, declare []command.Option) *partitionRouter {
+func newPartitionRouter(eng *Engine, target command.Target, keyed bool, declare []command.Option) *partitionRouter {
 	reserved := command.Target{Type: target.Type | command.PartitionedFlag, Name: target.Name, Format: target.Format}
 	if keyed {
 		reserved.Type |= command.KeyedFlag
@@ -60,21 +60,21 @@ func newPartitionRouter(s *Engine, target command.Target, keyed bool, declare []
 	return &partitionRouter{
 		target:   target,
 		declare:  declare,
-		metadata: newReplicatedShard(s, s.node.Table(target.Name), reserved, nil),
+		metadata: newReplicatedShard(eng, eng.node.Table(target.Name), reserved, nil),
 	}
 }
 
 // open waits, on the first call, until the partitions exist and the name is reserved.
 func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error) {
-	s := r.metadata.Engine
-	defer errs.Catch(s.Fail, &err)
-	if err := s.Err(); err != nil {
+	eng := r.metadata.Engine
+	defer errs.Catch(eng.Fail, &err)
+	if err := eng.Err(); err != nil {
 		return nil, err
 	}
 	if shards := r.current(); shards != nil {
 		return shards, nil
 	}
-	ctx, cancel := s.WithTimeout(ctx)
+	ctx, cancel := eng.WithTimeout(ctx)
 	defer cancel()
 	if err := r.opening.Lock(ctx); err != nil {
 		return nil, errs.WithCause(errs.ErrTimeout, err)
@@ -83,7 +83,7 @@ func (r *partitionRouter) open(ctx context.Context) (shards []*Shard, err error)
 	if shards := r.current(); shards != nil {
 		return shards, nil
 	}
-	parts, err := s.node.Partitions().Open(ctx)
+	parts, err := eng.node.Partitions().Open(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -150,9 +150,9 @@ func (m *Map) InvalidateAllAfterCommit(ctx context.Context) error {
 }
 
 // InvalidateTagsAfterCommit is [Engine.InvalidateTags], again at the end of the scope of ctx.
-func (s *Engine) InvalidateTagsAfterCommit(ctx context.Context, names []string) error {
+func (eng *Engine) InvalidateTagsAfterCommit(ctx context.Context, names []string) error {
 	if !InScope(ctx) {
-		_, err := s.InvalidateTags(guard.Context(ctx), names)
+		_, err := eng.InvalidateTags(guard.Context(ctx), names)
 		return err
 	}
 	if err := checkTagNames(names); err != nil { // or the scope would report them again
@@ -165,8 +165,8 @@ func (s *Engine) InvalidateTagsAfterCommit(ctx context.Context, names []string) 
 		keyBytes += RetainedSize(name)
 	}
 	send := func(ctx context.Context) error {
-		_, err := s.InvalidateTags(ctx, own)
+		_, err := eng.InvalidateTags(ctx, own)
 		return err
 	}
-	return removal{engine: s, send: send, keyBytes: keyBytes}.sendAndCollect(ctx)
+	return removal{engine: eng, send: send, keyBytes: keyBytes}.sendAndCollect(ctx)
 }

@@ -32,9 +32,9 @@ func (m *Map) keptTTL(opts WriteOptions) (command.TTL, error) {
 }
 
 // warnIfUnitless logs a duration that is so short that it was probably written without a unit, as in TTL(300).
-func (s *Engine) warnIfUnitless(mapName, option string, d time.Duration) {
-	if 0 < d && d < time.Millisecond && s.LogLimiter.Allow("unit "+option+"\n"+mapName) {
-		s.Log.Warn("duration is less than a millisecond: multiply it by a unit, such as time.Second",
+func (eng *Engine) warnIfUnitless(mapName, option string, d time.Duration) {
+	if 0 < d && d < time.Millisecond && eng.LogLimiter.Allow("unit "+option+"\n"+mapName) {
+		eng.Log.Warn("duration is less than a millisecond: multiply it by a unit, such as time.Second",
 			"event", "duration_too_short", "map", mapName, "option", option, "duration", d)
 	}
 }

@@ -162,11 +162,11 @@ func (q *updateQueue) tryDirectly(ctx context.Context, u *update) bool {
 // handOff starts a goroutine for the updates that are still waiting, or removes the queue. It must be
 // deferred, because it recovers from panics.
 func (q *updateQueue) handOff() {
-	s := q.shard.Engine
-	s.failOnPanic(recover())
+	eng := q.shard.Engine
+	eng.failOnPanic(recover())
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	closed := cmp.Or(s.Err(), errs.ErrClosed)
+	closed := cmp.Or(eng.Err(), errs.ErrClosed)
 	for _, u := range q.waiting {
 		switch u.state {
 		case updateRunning: // change called runtime.Goexit
@@ -176,8 +176,8 @@ func (q *updateQueue) handOff() {
 		}
 	}
 	unfinished := q.unfinished()
-	if len(unfinished) > 0 && s.Err() == nil {
-		started := s.Go(q.serve)
+	if len(unfinished) > 0 && eng.Err() == nil {
+		started := eng.Go(q.serve)
 		if started {
 			return
 		}

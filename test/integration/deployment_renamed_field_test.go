@@ -21,7 +21,8 @@ func TestCanaryReportsARenamedField(t *testing.T) {
 			"added":   map[string]int{"AccountID": 7},
 			"renamed": map[string]int{"UserID": 7, "Role": 2},
 		}))
-		canary := open[string, session](t, c.Node("n2").Cache, "sessions", imdgo.Authoritative(), imdgo.SchemaVersion(1))
+		canary := open[string, session](t, c.Node("n2").Cache, "sessions", imdgo.Authoritative(),
+			imdgo.SchemaVersion(1))
 		wantResults(t, readLatest[session](canary, "removed"), "{7 2}", readLatest[session](canary, "added"), "{7 0}")
 		wantResolved(t, c, 0, "schema_mismatch")
 
