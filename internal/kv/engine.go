@@ -19,14 +19,14 @@ import (
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/relay"
-	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
+	"github.com/inelpandzic/imdgo/internal/telemetry/logqueue"
 )
 
 // Engine holds the state that all maps of a node share.
 type Engine struct {
 	Config     *config.Config
 	Log        hclog.Logger
-	LogLimiter loglimit.Limiter
+	LogLimiter logqueue.Limiter
 	Counters   CounterSet
 	Observer   Observer // must be set before the first call of Shared.Observe or InvalidateTags
 	// IsNested reports whether a call is made by a load function. It must be set before any Typed.GetForLoad.

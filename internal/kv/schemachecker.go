@@ -13,7 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
-	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
+	"github.com/inelpandzic/imdgo/internal/telemetry/logqueue"
 )
 
 // A SchemaChecker compares stored values with the schema of one handle, and counts and logs those that the handle
@@ -29,7 +29,7 @@ type SchemaChecker struct {
 
 	counters   *Counters
 	log        hclog.Logger
-	logLimiter *loglimit.Limiter
+	logLimiter *logqueue.Limiter
 }
 
 // IsForeign reports whether a value was written with another schema version, or without the TagsFunc that the handle

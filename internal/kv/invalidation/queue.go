@@ -13,7 +13,7 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/errs"
 	"github.com/inelpandzic/imdgo/internal/panics"
-	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
+	"github.com/inelpandzic/imdgo/internal/telemetry/logqueue"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -34,7 +34,7 @@ type Config struct {
 	Closing    context.Context // stops the sending
 	Timeout    time.Duration   // the longest timeout of an attempt, and how long Flush waits
 	Log        hclog.Logger
-	LogLimiter *loglimit.Limiter
+	LogLimiter *logqueue.Limiter
 }
 
 // Node is the node that applies the removals.

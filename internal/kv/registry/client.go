@@ -19,7 +19,7 @@ import (
 	"github.com/inelpandzic/imdgo/forward"
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
+	"github.com/inelpandzic/imdgo/internal/telemetry/logqueue"
 )
 
 // Node is this process's member of the metadata group.
@@ -81,7 +81,7 @@ type Client struct {
 
 // NewClient returns a client. The caller must call Run.
 func NewClient(n Node, replicas Replicas, state State, log hclog.Logger,
-	logLimiter *loglimit.Limiter) *Client {
+	logLimiter *logqueue.Limiter) *Client {
 	return &Client{
 		metadata: &metadataGroup{n, replicas, state},
 		maps: &openMaps{

@@ -17,7 +17,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/kv/registry"
-	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
+	"github.com/inelpandzic/imdgo/internal/telemetry/logqueue"
 )
 
 var (
@@ -204,7 +204,7 @@ func (c *cluster) join(member string) *process {
 		p.id = command.Process{Member: member, Origin: c.processes}
 	})
 	log := hclog.New(&hclog.LoggerOptions{Output: &p.log})
-	p.Client = registry.NewClient(p, p, c.state.Registry, log, new(loglimit.Limiter))
+	p.Client = registry.NewClient(p, p, c.state.Registry, log, new(logqueue.Limiter))
 	return p
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/telemetry/loglimit"
+	"github.com/inelpandzic/imdgo/internal/telemetry/logqueue"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -21,7 +21,7 @@ import (
 // closed, so the set only grows.
 type openMaps struct {
 	log        hclog.Logger
-	logLimiter *loglimit.Limiter
+	logLimiter *logqueue.Limiter
 	wake       chan struct{} // signals the reconciler that changed is not empty
 
 	mu      sync.Mutex

@@ -1,12 +1,12 @@
-// Package loglimit keeps recurring warnings from flooding the log.
-package loglimit
+package logqueue
 
 import (
 	"sync"
 	"time"
 )
 
-// A Limiter allows one warning per minute for each subject. The zero value is ready for use.
+// A Limiter keeps recurring warnings from flooding the log: it allows one per minute for each subject. The zero value
+// is ready for use.
 type Limiter struct {
 	mu         sync.Mutex
 	lastLogged map[string]time.Time // when each subject was last logged; guarded by mu
