@@ -36,16 +36,20 @@ type logPosition struct {
 	index   uint64
 }
 
-// compareLogs sets Row.Mismatches of all members from their latest checkpoints. It keeps no history:
-// checksums that differ once differ at all later indexes, until the replica is replaced.
+// A replica is a member with its checksum at some position.
+type replica struct {
+	*member
+	sum uint64
+}
+
+// compareLogs updates Row.Mismatches of all members from their latest checkpoints.
+//
+// Suppose that a write falls between the reports of two members. Their only common checkpoints may then precede the
+// entry that differs, which proves nothing. So a mismatch stands until its members agree at its index or a later one.
 func compareLogs(members []*member) {
-	type replica struct {
-		*member
-		sum uint64
-	}
 	replicas := make(map[logPosition][]replica)
 	for _, m := range members {
-		m.Mismatches = nil
+		m.forgetMismatches(func(c Checksum) bool { return m.Error != "" || m.hasLost(c) })
 		if m.Error != "" {
 			continue
 		}
@@ -58,12 +62,19 @@ func compareLogs(members []*member) {
 	}
 	// For each group, choose the mismatch that covers the most replicas, and of those the newest.
 	chosen := make(map[uint16]logPosition)
+	isDecided := make(map[uint16]bool)
 	for at, all := range replicas {
 		differs := slices.ContainsFunc(all, func(r replica) bool { return r.sum != all[0].sum })
+		if differs || coversMismatches(members, at, all) {
+			isDecided[at.group] = true
+		}
 		best, found := chosen[at.group]
 		if differs && (!found || cmp.Or(len(all)-len(replicas[best]), cmp.Compare(at.index, best.index)) > 0) {
 			chosen[at.group] = at
 		}
+	}
+	for _, m := range members {
+		m.forgetMismatches(func(c Checksum) bool { return isDecided[c.Group] })
 	}
 	for _, group := range slices.Sorted(maps.Keys(chosen)) {
 		at := chosen[group]
@@ -71,6 +82,41 @@ func compareLogs(members []*member) {
 			r.Mismatches = append(r.Mismatches, Checksum{Group: group, Index: at.index, Hash: r.sum})
 		}
 	}
+}
+
+// coversMismatches reports whether a comparison of replicas at a position includes every mismatch of its group.
+func coversMismatches(members []*member, at logPosition, replicas []replica) bool {
+	for _, m := range members {
+		for _, c := range m.Mismatches {
+			if c.Group != at.group {
+				continue
+			}
+			if c.Index > at.index || !slices.ContainsFunc(replicas, func(r replica) bool { return r.member == m }) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// hasLost reports whether the member has reported that it no longer holds the log entry of a mismatch.
+func (m *member) hasLost(c Checksum) bool {
+	holdsEntry := func(log AppliedLog) bool {
+		return log.Group == c.Group &&
+			slices.ContainsFunc(log.Checkpoints, func(p Checkpoint) bool { return p.Index >= c.Index })
+	}
+	return m.logs != nil && !slices.ContainsFunc(m.logs, holdsEntry)
+}
+
+// forgetMismatches builds a new slice, because published tables share the old one.
+func (m *member) forgetMismatches(isOver func(Checksum) bool) {
+	var kept []Checksum
+	for _, c := range m.Mismatches {
+		if !isOver(c) {
+			kept = append(kept, c)
+		}
+	}
+	m.Mismatches = kept
 }
 
 // checkLogs compares the members' logs, and logs each new divergence. The caller must hold mu.

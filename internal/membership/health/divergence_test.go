@@ -46,13 +46,47 @@ func TestCompareLogs(t *testing.T) {
 				members = append(members, m)
 			}
 			compareLogs(members)
-			var rows []Row
-			for _, m := range members {
-				rows = append(rows, m.Row)
+			wantDivergences(t, members, c.want)
+		})
+	}
+}
+
+func wantDivergences(t *testing.T, members []*member, want string) {
+	t.Helper()
+	var rows []Row
+	for _, m := range members {
+		rows = append(rows, m.Row)
+	}
+	if got := fmt.Sprint(Divergences(rows)); got != want {
+		t.Errorf("the divergences are %s, want %s", got, want)
+	}
+}
+
+func TestDivergenceStandsUntilItIsRefuted(t *testing.T) {
+	const stands = "[partition 0 on b versus a and c]"
+	log := func(pairs ...uint64) []AppliedLog { return appliedLog(1, 1, pairs...) }
+	for name, c := range map[string]struct {
+		a, b, c []AppliedLog // the reports that follow a mismatch at index 9
+		want    string
+	}{
+		"write between the reports": {log(10, 4, 5, 2), log(9, 3, 5, 2), log(10, 4, 5, 2), stands},
+		"new leader lacks reports":  {log(9, 1, 5, 2), nil, nil, stands},
+		"snapshot has repaired it":  {log(11, 5, 10, 4), log(10, 4), log(10, 4), "[]"},
+		"replica has moved":         {log(10, 4), appliedLog(0, 1, 20, 1), log(10, 4), "[]"},
+		"partition has restarted":   {appliedLog(1, 2, 3, 7), appliedLog(1, 2, 2, 6), appliedLog(1, 2, 3, 7), "[]"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			members := []*member{{logs: log(9, 1, 5, 2)}, {logs: log(9, 3, 5, 2)}, {logs: log(9, 1, 5, 2)}}
+			for i, m := range members {
+				m.NodeID = string(rune('a' + i))
 			}
-			if got := fmt.Sprint(Divergences(rows)); got != c.want {
-				t.Errorf("the divergences are %s, want %s", got, c.want)
+			compareLogs(members)
+			wantDivergences(t, members, stands)
+			for i, logs := range [][]AppliedLog{c.a, c.b, c.c} {
+				members[i].logs = logs
 			}
+			compareLogs(members)
+			wantDivergences(t, members, c.want)
 		})
 	}
 }
