@@ -442,7 +442,7 @@ func TestMetricsCountEverything(t *testing.T) {
 		for name, want := range map[string]float64{
 			"imdgo_writes_total m set": 10, "imdgo_reads_total m hit": 1, "imdgo_reads_total m miss": 2,
 			"imdgo_read_barriers_total ok":          barriers + 1,
-			"imdgo_write_duration_seconds follower": 12, // with the map's registration and the first check-in
+			"imdgo_write_duration_seconds follower": 13, // with a check-in, and registering the map and the release
 			"imdgo_write_duration_seconds leader":   0,
 			"imdgo_evictions_total m map_limit":     7, "imdgo_expirations_total m": 3,
 			"imdgo_expiry_lag_seconds": 3, "imdgo_loads_total m error": 1, "imdgo_load_duration_seconds m": 1,
