@@ -65,9 +65,11 @@ export const isMissing = problem => problem.type === 'imdgo:not-found'
 
 const fromBase64 = text => Uint8Array.from(atob(text), c => c.charCodeAt(0))
 
+export const decode = octets => new TextDecoder('utf-8', { ignoreBOM: true }).decode(octets)
+
 /** textOf returns the text that bytes encode, or undefined if they are not UTF-8 or hold control characters. */
 function textOf(octets) {
-  const text = new TextDecoder('utf-8', { ignoreBOM: true }).decode(octets)
+  const text = decode(octets)
   return /\ufffd|(?![\t\r\n])\p{Cc}/u.test(text) ? undefined : text
 }
 

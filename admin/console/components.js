@@ -1,6 +1,6 @@
 // Components shared by several pages.
 
-import { data, hasLeader, leader, quorum, scopesOf, self, seriesOf, time, valueAt, voters } from './data.js'
+import { data, hasLeader, isReachable, leader, quorum, scopesOf, self, seriesOf, time, valueAt, voters } from './data.js'
 import { h, icon } from './dom.js'
 import { bytes, clock, int, percent, rate, duration, exactDuration, when } from './format.js'
 import { describe, detailsOf, omission } from './phrases.js'
@@ -15,7 +15,7 @@ const RANKS = { read: 1, write: 2, admin: 3 }
 export const hasRole = role => RANKS[data.status.access] >= RANKS[role]
 
 export const pageHeader = (title, ...text) => h('div.lead', h('h1', title), h('p', text))
-export const meter = (part, kind = part > 0.97 ? 'full' : '') =>
+export const meter = (part, kind) =>
   h('span.meter', { class: kind, 'aria-hidden': 'true' }, h('i', { style: `width:${Math.min(100, part * 100).toFixed(1)}%` }))
 
 /** choice renders a row of links, one of which is current. Each item is a [value, text] pair. */
@@ -28,7 +28,7 @@ export const choice = (label, items, current, urlOf) =>
 
 /** afterCrash returns how many voters would remain, and how many partitions would lack too many replicas, if members crashed now. */
 export function afterCrash(members) {
-  const remains = id => data.members.some(m => m.node_id === id && !m.error && !members.includes(m))
+  const remains = id => isReachable(id) && !members.some(m => m.node_id === id)
   return {
     liveVoters: voters().filter(m => remains(m.node_id)).length,
     lostPartitions: data.partitions.filter(p => 2 * p.holders.filter(remains).length < p.holders.length).length, // see Survives in internal/placement

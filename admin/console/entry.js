@@ -1,6 +1,6 @@
 // The entry viewer. Another client may write the entry at any time, so a deletion is conditional on the version that the user saw.
 
-import { call, explain, isMissing, readEntry, sentence } from './api.js'
+import { call, decode, explain, isMissing, readEntry, sentence } from './api.js'
 import { data, serverTime } from './data.js'
 import { confirm, toast } from './dialog.js'
 import { $, h } from './dom.js'
@@ -95,8 +95,6 @@ function editBlocker(e) {
 
 /** contentOf returns the bytes of a string or a byte slice, and the JSON of any other value. */
 const contentOf = e => e.octets ?? new TextEncoder().encode(e.json)
-
-const decode = octets => new TextDecoder('utf-8', { ignoreBOM: true }).decode(octets)
 
 function value(e) {
   const views = [e.json !== undefined && ['json', 'JSON'], e.json !== undefined && ['text', 'Text'], e.octets && ['hex', 'Bytes']].filter(Boolean)

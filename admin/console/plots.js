@@ -38,19 +38,31 @@ function maxLag() {
 
 const line = (series, color = 'c1', label = '') => ({ series, color, label })
 
+/** readsPlot and ratioPlot show the reads of the cluster or, with the prefix map_, of the map that scope names. */
+const readsPlot = (prefix, scope) => ({
+  id: prefix + 'reads',
+  title: 'Reads',
+  lines: () => [line(seriesOf(prefix + 'hits', scope), 'c1', 'hits'), line(seriesOf(prefix + 'misses', scope), 'c2', 'misses')],
+  text: rate,
+  axis: count,
+})
+const ratioPlot = (prefix, scope) => ({
+  id: prefix + 'ratio',
+  title: 'Hit ratio',
+  lines: () => [line(ratio(seriesOf(prefix + 'hits', scope), seriesOf(prefix + 'misses', scope)))],
+  text: percent,
+  axis: v => v + ' %',
+  top: 100,
+  floats: true,
+})
+
+const ratePlot = (id, title, scope) => ({ id, title, lines: () => [line(seriesOf(id, scope))], text: rate, axis: count })
+
 /** PLOTS lists the cluster's plots. A plot with ticks has a logarithmic scale, and one with floats need not start at zero. */
 export const PLOTS = [
-  { id: 'reads', title: 'Reads', lines: () => [line(seriesOf('hits'), 'c1', 'hits'), line(seriesOf('misses'), 'c2', 'misses')], text: rate, axis: count },
-  {
-    id: 'ratio',
-    title: 'Hit ratio',
-    lines: () => [line(ratio(seriesOf('hits'), seriesOf('misses')))],
-    text: percent,
-    axis: v => v + ' %',
-    top: 100,
-    floats: true,
-  },
-  { id: 'loads', title: 'Loads', lines: () => [line(seriesOf('loads'))], text: rate, axis: count },
+  readsPlot(''),
+  ratioPlot(''),
+  ratePlot('loads', 'Loads'),
   {
     id: 'load-latency',
     title: 'Load latency',
@@ -60,8 +72,8 @@ export const PLOTS = [
     ticks: [0.01, 0.1, 1, 10],
     zero: 0.001,
   },
-  { id: 'invalidations', title: 'Invalidations', lines: () => [line(seriesOf('invalidations'))], text: rate, axis: count },
-  { id: 'writes', title: 'Writes', lines: () => [line(seriesOf('writes'))], text: rate, axis: count },
+  ratePlot('invalidations', 'Invalidations'),
+  ratePlot('writes', 'Writes'),
   {
     id: 'latency',
     title: 'Write latency',
@@ -89,30 +101,12 @@ export const PLOTS = [
     axis: v => 'budget ' + bytes(v),
     limit: () => seriesOf('budget_bytes').mean.at(-1),
   },
-  { id: 'evictions', title: 'Evicted', lines: () => [line(seriesOf('evictions'))], text: rate, axis: count },
-  { id: 'expirations', title: 'Expired', lines: () => [line(seriesOf('expirations'))], text: rate, axis: count },
+  ratePlot('evictions', 'Evicted'),
+  ratePlot('expirations', 'Expired'),
 ]
 
 /** mapPlots returns the plots of one map. */
-export const mapPlots = name => [
-  {
-    id: 'map-ratio',
-    title: 'Hit ratio',
-    lines: () => [line(ratio(seriesOf('map_hits', name), seriesOf('map_misses', name)))],
-    text: percent,
-    axis: v => v + ' %',
-    top: 100,
-    floats: true,
-  },
-  {
-    id: 'map-reads',
-    title: 'Reads',
-    lines: () => [line(seriesOf('map_hits', name), 'c1', 'hits'), line(seriesOf('map_misses', name), 'c2', 'misses')],
-    text: rate,
-    axis: count,
-  },
-  { id: 'map-evictions', title: 'Evicted', lines: () => [line(seriesOf('map_evictions', name))], text: rate, axis: count },
-]
+export const mapPlots = name => [ratioPlot('map_', name), readsPlot('map_', name), ratePlot('map_evictions', 'Evicted', name)]
 
 let drawn = [] // the plots on the page
 
