@@ -22,6 +22,9 @@ const (
 	maxTTL = math.MaxInt64 / int64(time.Millisecond)
 	// ttlHeader carries an entry's remaining TTL in milliseconds.
 	ttlHeader = "X-Imdgo-Ttl-Ms"
+	// ageHeader carries an entry's age in milliseconds, and tagCountHeader its number of tags.
+	ageHeader      = "X-Imdgo-Age-Ms"
+	tagCountHeader = "X-Imdgo-Tag-Count"
 	// emptyKey denotes the empty key when key_encoding is base64.
 	emptyKey = "~"
 )
@@ -119,6 +122,8 @@ func (h *handler) getEntry(w http.ResponseWriter, r *request) error {
 	}
 	header := w.Header()
 	header.Set("ETag", etag(e.Version))
+	header.Set(ageHeader, strconv.FormatInt(*e.Age, 10))
+	header.Set(tagCountHeader, strconv.Itoa(*e.TagCount))
 	if e.TTL != nil {
 		header.Set(ttlHeader, strconv.FormatInt(*e.TTL, 10))
 	}

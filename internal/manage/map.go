@@ -18,6 +18,7 @@ import (
 	"github.com/inelpandzic/imdgo/internal/panics"
 	"github.com/inelpandzic/imdgo/internal/raft/group"
 	"github.com/inelpandzic/imdgo/internal/status"
+	"github.com/inelpandzic/imdgo/internal/store"
 	"github.com/inelpandzic/imdgo/monitor"
 )
 
@@ -31,6 +32,9 @@ type Entry struct {
 	Raw       bool // Stored holds the bytes of a string or a []byte
 	Version   uint64
 	ExpiresAt time.Time // zero if the entry does not expire
+	// Age is the time since the value was stored. A value that was derived from an older one has the age of that one.
+	Age      time.Duration
+	TagCount int
 
 	// EditBlocker says why [Map.Set] would refuse any value for the entry, or is empty. Only [Map.Read] sets it.
 	EditBlocker string
@@ -154,7 +158,8 @@ func (m *Map) newEntry(key string, stored []byte, e *group.Entry) Entry {
 		}
 	}
 	return Entry{Key: key, JSON: text, Stored: stored, Raw: enc == value.Raw, Version: e.Version,
-		ExpiresAt: m.kv.ExpiresAt(e.Expiry), format: e.Format}
+		ExpiresAt: m.kv.ExpiresAt(e.Expiry), Age: m.kv.Engine.Age(store.Birth(e.Birth)), TagCount: e.Tags.Len(),
+		format: e.Format}
 }
 
 // Delete removes the entries under keys. In an invalidation map, it removes their values from all members.

@@ -39,6 +39,10 @@ type Entry struct {
 	Raw        bool   `json:"raw,omitempty"` // the map's values are strings or bytes
 	Stored     []byte `json:"stored,omitzero"`
 
+	// A member with an earlier version of imdgo omits these.
+	Age      *int64 `json:"age_ms,omitempty"`
+	TagCount *int   `json:"tag_count,omitempty"`
+
 	// Only get sets one of these: that this member can replace the value, or why it cannot.
 	Editable    bool   `json:"editable,omitempty"`
 	EditBlocker string `json:"edit_blocker,omitempty"`

@@ -58,6 +58,7 @@ type Member struct {
 	Durable          bool      `json:"durable"`      // the member has a data directory
 	ClockOffset      float64   `json:"clock_offset_seconds"`
 	Version          string    `json:"version"`
+	Release          string    `json:"release"` // names the release of the member's program; empty if unknown
 	// Error explains why the member is unreachable, or is empty.
 	Error string `json:"error"`
 	// SafeToStop reports whether the member can be stopped now. If not, StopBlocker gives the reason.
