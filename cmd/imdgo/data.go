@@ -54,6 +54,10 @@ func (c *cli) get(args []string) error {
 	if e.Value == nil && !c.stored {
 		return errors.New("value cannot be represented as JSON: use -stored to print its bytes")
 	}
+	if c.stdout.isTerminal && !c.json && e.Age != nil && e.TagCount != nil { // a script may merge both outputs
+		age := time.Duration(*e.Age) * time.Millisecond
+		c.stderr.printf("age %v, %s\n", age.Truncate(time.Second), countOf(*e.TagCount, "tag"))
+	}
 	return c.show(e, func(to printer) {
 		var text string
 		var binary struct{ Base64 []byte }

@@ -21,7 +21,7 @@ import (
 // onTerminal runs a command with a terminal as its output.
 func onTerminal(t *testing.T, do func(*cli, []string) error, m string, args ...string) string {
 	var out strings.Builder
-	c := &cli{ctx: t.Context(), stdout: printer{&out, true}}
+	c := &cli{ctx: t.Context(), stdout: printer{&out, true}, stderr: printer{io.Discard, true}}
 	c.addr, c.mapName, c.limit = os.Getenv("IMDGO_ADDR"), m, 100
 	check(t, do(c, args))
 	return out.String()

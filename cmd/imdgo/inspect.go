@@ -112,7 +112,7 @@ func (c *cli) members([]string) error {
 }
 
 func printMembers(to printer, all []openapi.Member) {
-	printTable(to, "MEMBER|ROLE|SAFE TO STOP|LAG|LAST CONTACT|MEMORY|VERSION|PROBLEM", func(row func(...any)) {
+	printTable(to, "MEMBER|ROLE|SAFE TO STOP|LAG|LAST CONTACT|MEMORY|RELEASE|VERSION|PROBLEM", func(row func(...any)) {
 		for _, m := range all {
 			safe := "yes"
 			if m.Error != "" {
@@ -130,7 +130,7 @@ func printMembers(to printer, all []openapi.Member) {
 			if m.State != "" {
 				role += " (" + m.State + ")"
 			}
-			row(m.Name, role, safe, lag, lastContact, formatSize(m.UsedBytes), m.Version,
+			row(m.Name, role, safe, lag, lastContact, formatSize(m.UsedBytes), m.Release, m.Version,
 				cmp.Or(m.Error, m.StopBlocker))
 		}
 	})

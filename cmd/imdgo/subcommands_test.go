@@ -101,14 +101,18 @@ func (h inMemory) RoundTrip(r *http.Request) (*http.Response, error) {
 // runAgainst runs a command line against a handler, and returns its combined output.
 func runAgainst(t *testing.T, h http.HandlerFunc, line string) (code int, output string) {
 	var out strings.Builder
+	code = runWithPrinter(t, h, line, printer{out: &out})
+	return code, out.String()
+}
+
+func runWithPrinter(t *testing.T, h http.HandlerFunc, line string, to printer) (code int) {
 	client, err := newClient()
 	check(t, err)
 	client.Transport = inMemory(h)
-	c := &cli{ctx: t.Context(), stdout: printer{out: &out}, stderr: printer{out: &out}, http: client}
+	c := &cli{ctx: t.Context(), stdout: to, stderr: to, http: client}
 	args := strings.Fields(line)
 	all := subcommands()
-	code = c.run(all[slices.IndexFunc(all, func(v subcommand) bool { return v.name == args[0] })], args[1:])
-	return code, out.String()
+	return c.run(all[slices.IndexFunc(all, func(v subcommand) bool { return v.name == args[0] })], args[1:])
 }
 
 func check(t *testing.T, err error) {
