@@ -91,6 +91,7 @@ export function memberTable(actions) {
             h('b', m.name),
             m === self() && [' ', h('span.faint.nowrap', '(this node)')],
             actions && m.address !== m.name && h('small.below', m.address),
+            actions && m.release && h('small.below.nowrap', 'release ', m.release),
           ),
           h(
             'td.keep.stop',

@@ -15,7 +15,7 @@ import { keyTitle, link, mapKey, mapTitle, state } from './state.js'
 const MAX_DISPLAYED = 4096 // bytes
 const MAX_EDITABLE = 65536 // bytes; longer values are impractical in a text field
 
-let entry = {} // the displayed entry: { id, at, checked, expiry, deadline, blocker, error, isMissing }, and the result of readEntry
+let entry = {} // the displayed entry: { id, at, checked, expiry, deadline, age_ms, tag_count, blocker, error, isMissing }, and the result of readEntry
 
 /** refresh polls the version once a second, and fetches the value only if the version has changed. */
 async function refresh(e) {
@@ -23,10 +23,10 @@ async function refresh(e) {
   const start = performance.now()
   e.checked = start
   try {
-    const { version, ttl_ms, edit_blocker: blocker } = (await call('get', e.at, { format: 'none' })).json
+    const { version, ttl_ms, age_ms, tag_count, edit_blocker: blocker } = (await call('get', e.at, { format: 'none' })).json
     const found = version === e.version || data.status.values_hidden ? { version } : await readEntry(e.at)
     const deadline = start + (ttl_ms ?? Infinity) // the expiry on the clock of performance.now(), which is finer
-    Object.assign(e, found, { expiry: ttl_ms === null ? 0 : serverTime() + ttl_ms, deadline, blocker, isMissing: false, error: '' })
+    Object.assign(e, found, { expiry: ttl_ms === null ? 0 : serverTime() + ttl_ms, deadline, age_ms, tag_count, blocker, isMissing: false, error: '' })
   } catch (problem) {
     e.isMissing = isMissing(problem)
     e.error = e.isMissing ? '' : explain(problem)
@@ -39,7 +39,7 @@ async function refresh(e) {
 export function detail(m, creation, changed) {
   const back = h('a.button.quiet.back', { href: link('entries', { map: mapKey(m.name), prefix: state.q.prefix }) }, '‹ Keys')
   if (state.q.new !== undefined) return [back, h('h2', 'New entry'), creator(m, creation, changed)]
-  if (state.q.key === undefined) return h('p.dim', 'Select a key to see its value, version and expiry.')
+  if (state.q.key === undefined) return h('p.dim', 'Select a key to see its value, age and expiry.')
   const at = { map: m.name, key: state.q.key }
   const id = JSON.stringify(at)
   if (entry.id !== id) entry = { id, at }
@@ -56,6 +56,10 @@ export function detail(m, creation, changed) {
       'dl.facts',
       h('dt', 'Expires'),
       h('dd', e.expiry ? [clock(e.expiry), ', in ', h('b', duration(Math.max(remaining, 0)))] : 'never'),
+      h('dt', 'Age'),
+      h('dd', duration(e.age_ms / 1000)),
+      h('dt', 'Tags'),
+      h('dd', e.tag_count || 'none'),
       h('dt', 'Version'),
       h('dd', versionText(e.version)),
       e.view && [h('dt', 'Size'), h('dd', bytes(contentOf(e).length), !e.octets && ' as JSON')],

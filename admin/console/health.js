@@ -18,7 +18,7 @@ const CHECKS = [
   ['Memory', 'memory', () => `at most ${percent(100 * Math.max(0, ...data.members.map(m => (m.budget_bytes ? m.used_bytes / m.budget_bytes : 0))))} of a member’s budget is used`],
   ['Disk', 'disk', () => 'no errors'],
   ['Clocks', 'clock', () => 'at most ' + duration(Math.max(0.001, ...data.members.map(m => Math.abs(m.clock_offset_seconds)))) + ' apart'],
-  ['Releases', 'version', () => 'all ' + data.status.version],
+  ['Versions', 'version', () => 'all run imdgo ' + data.status.version],
   ['Settings', 'config', () => 'the same on all members'],
   ['Network port', 'network', () => 'secured, or loopback only'],
 ]
@@ -79,7 +79,7 @@ export function health() {
 
 /** passedRow renders a check without problems. Without a leader, a member has no information about the others. */
 function passedRow(title, found, isPartial) {
-  const needsOthers = /Replicas|Partitions|Memory|Clocks|Releases|Settings/.test(title)
+  const needsOthers = /Replicas|Partitions|Memory|Clocks|Versions|Settings/.test(title)
   const isKnown = hasLeader()
   return h(
     'tr',

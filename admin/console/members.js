@@ -21,7 +21,7 @@ export function members() {
     h(
       'p.faint.prose',
       { key: 'notes' },
-      '“Lag” counts the leader’s log entries that the member has not stored yet. An unreachable member stays listed until the leader or an operator removes it.',
+      '“Lag” counts the leader’s log entries that the member has not stored yet. Members with the same release run the same build of your program. An unreachable member stays listed until the leader or an operator removes it.',
     ),
   ]
 }

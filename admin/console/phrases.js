@@ -37,6 +37,7 @@ const PHRASES = {
   member_replaced: 'replaced its previous incarnation',
   member_slow: 'is slow',
   member_unreachable: 'is unreachable',
+  release_ended: d => `reloads older values, because release ${d.release} has ended`,
   removal_requested: d => `${actor(d)} removed ${nameOf(d.target)}`,
   partition_memory_reserved: 'reserved memory for partitioned maps',
   placement_rejected: 'rejected the placement table',
@@ -90,7 +91,7 @@ export function omission(group) {
 
 /** detailsOf formats the details that the phrase omits. */
 export function detailsOf(e) {
-  const known = phraseOf(e.name) ? ['node', 'map', 'actor', 'key', 'target', 'cluster', 'previous_cluster', 'previous_node', 'group'] : ['node', 'map']
+  const known = phraseOf(e.name) ? ['node', 'map', 'actor', 'key', 'target', 'release', 'cluster', 'previous_cluster', 'previous_node', 'group'] : ['node', 'map']
   return Object.entries(e.details ?? {})
     .filter(([name]) => !known.includes(name) && name !== 'omitted_until')
     .map(([name, value]) => name.replace(/_bytes$/, '').replaceAll('_', ' ') + ' ' + readable(name, value))
