@@ -78,11 +78,12 @@ export function editor(entry, m, changed) {
   const keepsTTL = !!(conflict ?? edit).version && !m.max_idle_ms // with MaxIdle, a write counts as a use
   const save = () =>
     submit(edit, async () => {
+      const input = readForm()
       // A program may rewrite the entry faster than the user can read it, so overwriting applies to its latest version.
       if (conflict?.version) edit.conflict = await readConflict(entry.at)
       if (conflict?.version && !edit.conflict.version) return // a deleted entry must not return unasked
       try {
-        await put(entry.at, (edit.conflict ?? edit).version, keepsTTL)
+        await put(entry.at, input, (edit.conflict ?? edit).version, keepsTTL)
       } catch (e) {
         if (e.status !== 412) throw e
         edit.conflict = await readConflict(entry.at)
@@ -135,7 +136,7 @@ export function creator(m, { blocker, warning } = {}, changed) {
     const keyInput = $('#new-key')
     const key = keyInput.value
     try {
-      await put({ map: m.name, key }, null, false)
+      await put({ map: m.name, key }, readForm(), null, false)
     } catch (e) {
       throw e.status === 412 ? new Error('Not saved: the key already exists.') : e
     }
@@ -180,12 +181,13 @@ async function submit(form, save) {
   redraw()
 }
 
-/** put writes the form's value. version is the expected version, or null if the entry must not exist. */
-async function put(at, version, keepsTTL) {
-  const text = $('#value').value
+/** readForm must run before a save waits, because the user may then open another entry's form. */
+const readForm = () => ({ text: $('#value').value, ttl: $('#new-ttl')?.value.trim() ?? '' })
+
+/** put writes a form's value. version is the expected version, or null if the entry must not exist. */
+async function put(at, { text, ttl }, version, keepsTTL) {
   const invalid = syntaxError(text)
   if (invalid) throw new Error('Not saved: invalid JSON: ' + invalid)
-  const ttl = $('#new-ttl')?.value.trim() ?? ''
   let ms = parseDuration(ttl)
   if (ttl && ms === undefined) throw new Error(`Not saved: “${ttl}” is not a duration. Enter a duration such as 30 min, or never.`)
   if (!ttl && keepsTTL) ms = await remainingTTL(at)

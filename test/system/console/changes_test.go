@@ -83,6 +83,35 @@ func TestConcurrentEditsConflict(t *testing.T) {
 	}
 }
 
+// An overwrite first reads the latest version. Meanwhile, the user may start to edit another entry.
+func TestSlowOverwriteKeepsItsOwnValue(t *testing.T) {
+	m, p := openStock(t)
+	check(t, m.Set(t.Context(), "mug", 5))
+	p.click("Edit")
+	p.fill("#value", "1111")
+	check(t, m.Set(t.Context(), "kettle", 2222))
+	p.click("Save")
+	p.waitForText("Current value")
+	p.run(chromedp.Evaluate[chromedp.Void](`{
+		const send = fetch
+		const held = new Promise(resolve => { window.release = resolve })
+		window.fetch = async (path, options) => {
+			if (options.body?.includes('"linearizable":true')) await held
+			return send(path, options)
+		}
+	}; undefined`))
+	p.click("Overwrite the current value")
+	p.open("#entries?map=stock&key=mug")
+	p.waitForValue("5")
+	p.click("Edit")
+	p.fill("#value", "6")
+	p.run(chromedp.Evaluate[chromedp.Void]("release()"))
+	p.waitForText("Saved.")
+	if got, _ := m.Get("kettle"); got != 1111 {
+		t.Errorf("the value is %d, want 1111", got)
+	}
+}
+
 // A confirmed deletion must not remove a value that the user has not seen.
 func TestDeletingAnEntryThatHasChanged(t *testing.T) {
 	m, p := openStock(t)
