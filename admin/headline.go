@@ -94,9 +94,9 @@ func (h *handler) stopAdvice(members []monitor.Member, voters int) (text, advice
 	)
 	doNotStop := "Healthy, but do not stop " + strings.Join(blocked, " or ")
 	switch tolerance := h.faultTolerance(voters); {
-	case voters == 1 && isDurable:
+	case len(members) == 1 && isDurable:
 		return alone, "If this member stops, its entries stay in its data directory."
-	case voters == 1:
+	case len(members) == 1:
 		return alone, "If this member stops, its entries are lost, because it has no data directory."
 	case voters == 2 && isDurable:
 		return doNotStop, "If one of the two voters stops, even gracefully, " + thirdVoter

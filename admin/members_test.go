@@ -181,3 +181,16 @@ func TestAdviceFitsTheCluster(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyVoterIsNotCalledTheOnlyMember(t *testing.T) {
+	testtier.Standard(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := imdgotest.NewCluster(t, 3, imdgotest.WithCacheOptions(imdgo.WithMaxVoters(1)))
+		time.Sleep(5 * time.Second)
+		var s openapi.Status
+		operatorAt(t, c.Leader()).get("/v1/status", &s)
+		if s.Headline != "Healthy, but do not stop "+c.Leader().Name || !strings.Contains(s.Advice, "only voter") {
+			t.Errorf("got %q and %q, want advice to keep the only voter running", s.Headline, s.Advice)
+		}
+	})
+}

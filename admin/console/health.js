@@ -79,7 +79,7 @@ export function health() {
 
 /** passedRow renders a check without problems. Without a leader, a member has no information about the others. */
 function passedRow(title, found, isPartial) {
-  const needsOthers = /Replicas|Partitions|Memory|Clocks|Versions|Settings/.test(title)
+  const needsOthers = !/Quorum|Leader|Members/.test(title)
   const isKnown = hasLeader()
   return h(
     'tr',

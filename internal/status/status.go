@@ -231,6 +231,8 @@ func stopBlocker(row health.Row, rows []health.Row, partitions []monitor.Partiti
 		return "" // an unreachable member may have stopped already
 	case len(rows) == 1:
 		return "it is the only member"
+	case losesQuorum && voters == 1:
+		return "writes would fail, because it is the only voter"
 	case losesQuorum && !leavesOnClose:
 		if missing == 0 {
 			return fmt.Sprintf("writes would wait until it is back, because they need all %d voters", voters)

@@ -77,7 +77,8 @@ func TestHealthIgnoresTheLagOfAnUnreachableMember(t *testing.T) {
 	p.open("#members")
 	p.waitFor(`[...document.querySelectorAll('td[data-label=Lag]')].some(cell => parseInt(cell.innerText) >= 200)`)
 	p.open("#health")
-	p.waitForText("n3 is unreachable", "at most 100 log entries behind, among reachable members")
+	p.waitForText("n3 is unreachable", "at most 100 log entries behind, among reachable members",
+		"Disk no errors, among reachable members") // a failed disk stops its member
 }
 
 // One of two members may shut down, but not crash. All pages say so.
