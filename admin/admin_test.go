@@ -391,7 +391,9 @@ func TestCanceledRequests(t *testing.T) {
 			}
 		}
 		events, _, _ := manage.Of(cache).Events(0)
-		isAudit := func(e monitor.Event) bool { return e.Name == "leadership_transfer_failed" }
+		isAudit := func(e monitor.Event) bool {
+			return e.Name == "leadership_transferred" && e.Details["outcome"] == "unknown"
+		}
 		if !slices.ContainsFunc(events, isAudit) {
 			t.Errorf("the transfer is not among the events: %v", events)
 		}

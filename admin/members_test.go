@@ -118,6 +118,27 @@ func TestTransferToAMemberThatHangs(t *testing.T) {
 	})
 }
 
+// The request reaches the leader, but the member that sent it hears of nothing.
+func TestUnconfirmedTransferIsNotCalledFailed(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
+		old := c.Leader()
+		asker := c.Followers()[0]
+		target := c.Followers()[1]
+		c.Delay(old.Name, asker.Name, 10*time.Millisecond)
+		time.AfterFunc(15*time.Millisecond, func() { c.Isolate(asker.Name) })
+		defer c.Heal()
+		operatorAt(t, asker).do("POST /v1/members/"+target.Name+":transfer", "", 504)
+		if role := target.Cache.Stats().Role; role != monitor.RoleLeader {
+			t.Fatalf("the target is a %v, want the leader", role)
+		}
+		failures := eventsNamed(asker, "leadership_transfer_failed")
+		transfers := eventsNamed(asker, "leadership_transferred")
+		if len(failures) != 0 || len(transfers) != 1 || transfers[0].Details["outcome"] != "unknown" {
+			t.Errorf("got the events %v and %v, want one transfer with an unknown outcome", failures, transfers)
+		}
+	})
+}
+
 // To a member that is cut off, all others seem unreachable, in each group that it leads.
 func TestOnlyTheSilentMemberIsCalledUnreachable(t *testing.T) {
 	for _, role := range []string{"leader", "follower"} {
