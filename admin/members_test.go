@@ -156,14 +156,60 @@ func TestOnlyTheSilentMemberIsCalledUnreachable(t *testing.T) {
 				time.Sleep(18 * time.Second)
 				c.Heal()
 				time.Sleep(20 * time.Second)
-				for _, name := range []string{"member_unreachable", "member_reachable"} {
-					if events := eventsNamed(c.Leader(), name); len(events) != 1 || events[0].Details["node"] != id {
-						t.Errorf("got %v, want one %s about %s", events, name, id)
-					}
-				}
+				wantOneAbsence(t, c, id)
 			})
 		})
 	}
+}
+
+// wantOneAbsence checks that the events on all members say that only one member was unreachable, and has returned.
+func wantOneAbsence(t *testing.T, c *imdgotest.Cluster, id string) {
+	t.Helper()
+	for _, n := range c.Nodes() {
+		for _, name := range []string{"member_unreachable", "member_reachable"} {
+			if events := eventsNamed(n, name); len(events) != 1 || events[0].Details["node"] != id {
+				t.Errorf("%s has %v, want one %s about %s", n.Name, events, name, id)
+			}
+		}
+	}
+}
+
+func TestAbsenceThatSpansAnElection(t *testing.T) {
+	for _, afterElection := range []time.Duration{0, 5 * time.Second} {
+		inCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
+			silent := c.Followers()[0]
+			id := silent.Cache.Stats().NodeID
+			c.Isolate(silent.Name)
+			time.Sleep(5 * time.Second)
+			check(t, c.Leader().Cache.Cluster().TransferLeadership(t.Context(), ""))
+			time.Sleep(afterElection)
+			c.Heal()
+			time.Sleep(20 * time.Second)
+			wantOneAbsence(t, c, id)
+		})
+	}
+}
+
+// The leader reaches both members, so only the partitions that they share suffer.
+func TestCutBetweenFollowersHasAnEvent(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, c *imdgotest.Cluster) {
+		m, err := imdgo.OpenPartitionedMap[string, int](c.Node("n1").Cache, "numbers")
+		check(t, err)
+		check(t, m.Set(t.Context(), "k", 1))
+		time.Sleep(3 * time.Second)
+		followers := c.Followers()
+		c.CutOneWay(followers[0].Name, followers[1].Name)
+		c.CutOneWay(followers[1].Name, followers[0].Name)
+		defer c.Heal()
+		time.Sleep(10 * time.Second)
+		slow := eventsNamed(c.Leader(), "member_slow")
+		if len(slow) == 0 || !strings.Contains(slow[0].Details["reason"], "its link to") {
+			t.Errorf("got %v, want an event about the link", slow)
+		}
+		if blamed := eventsNamed(c.Leader(), "member_unreachable"); len(blamed) != 0 {
+			t.Errorf("got %v, want no member to be called unreachable", blamed)
+		}
+	})
 }
 
 func TestAdviceFitsTheCluster(t *testing.T) {

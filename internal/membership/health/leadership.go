@@ -61,6 +61,7 @@ func (tr *Tracker) Lead(ctx context.Context, maintain func(context.Context)) {
 	l.calls.Fail = tr.cfg.Fail
 	tr.pings.update(nil) // discard pings sent as a follower, or a lost one would later count as a delay
 	l.syncMembers()      // nothing else can use l yet
+	l.inheritReachability()
 	tr.leadership.Store(l)
 	defer l.calls.CatchAndWait()
 	l.calls.Go(func() { maintain(ctx) })
@@ -270,6 +271,22 @@ func (l *leadership) assess() (changed bool) {
 	return changed
 }
 
+// inheritReachability continues from the events of earlier leaders. Otherwise, a member that returns during an election
+// would stay unreachable in the events, and one that does not would be logged by each leader.
+func (l *leadership) inheritReachability() {
+	events, _, _ := l.cfg.Reporter.EventLog().Since(0)
+	for _, e := range events {
+		if e.Name != "member_unreachable" && e.Name != "member_reachable" {
+			continue
+		}
+		for _, m := range l.members {
+			if slices.Contains(e.Details, m.NodeID) {
+				m.isLoggedMissing = e.Name == "member_unreachable"
+			}
+		}
+	}
+}
+
 // logReachability logs the members that have become unreachable, or reachable again. A leader that does not hear from a
 // majority may be the one that is cut off, so it blames only the members that have exited. The caller must hold mu.
 func (l *leadership) logReachability() {
@@ -291,7 +308,7 @@ func (l *leadership) logReachability() {
 				l.cfg.Log.Warn("member is unreachable", "event", "member_unreachable", "node", id,
 					"last_contact", lastContact)
 			})
-		case m.isLoggedMissing && m.Error == "":
+		case m.isLoggedMissing && m.Error == "" && m.responded:
 			m.isLoggedMissing = false
 			l.calls.Go(func() { l.cfg.Log.Info("member is reachable again", "event", "member_reachable", "node", id) })
 		}

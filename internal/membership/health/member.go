@@ -69,7 +69,7 @@ type member struct {
 	slowBackoff      time.Duration                  // how long it remains slow after lastMarkedSlow
 	badLinks         map[transport.NodeID]time.Time // by peer: when the link to it was last slow
 	delays           delays
-	isLoggedMissing  bool // this leader's last event about the member says that it is unreachable
+	isLoggedMissing  bool // the last event about the member says that it is unreachable
 
 	reportInFlight bool           // a report request is in flight
 	round          int64          // the poll round of the last completed request
