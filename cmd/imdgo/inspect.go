@@ -223,7 +223,10 @@ func (c *cli) partitions([]string) error {
 
 // partitionCells describes a partition. Without a leader, p is old, so the members tell which replicas are reachable.
 func partitionCells(p openapi.Partition, all memberList) []any {
-	isUnreachable := func(id string) bool { return all.member(id).Error != "" }
+	isUnreachable := func(id string) bool {
+		m := all.member(id)
+		return m.NodeID == "" || m.Error != "" // a former member stays a holder until the partition has moved
+	}
 	live := slices.DeleteFunc(slices.Clone(p.Replicas), isUnreachable)
 	holders := p.Holders
 	if len(holders) == 0 { // a member of an earlier release

@@ -94,11 +94,22 @@ func (c *cli) remove(args []string) error {
 	if err != nil {
 		return err
 	}
-	if m := all.member(id); m.Error != "" && len(m.LostIfRemoved) > 0 { // first, in case the response is lost
+	m := all.member(id)
+	if m.Error != "" { // first, in case the response is lost
+		c.reportLoss(m)
+	}
+	err = c.do(request{method: http.MethodDelete, path: memberPath(id), isWrite: true}, nil)
+	if m.Error == "" && err == nil { // it had only just stopped
+		c.reportLoss(m)
+	}
+	return c.finishWrite(err)
+}
+
+func (c *cli) reportLoss(m openapi.Member) {
+	if len(m.LostIfRemoved) > 0 {
 		c.stderr.printf("imdgo remove: without %s, these partitions lose their entries: %s\n", m.Name,
 			strings.Trim(fmt.Sprint(m.LostIfRemoved), "[]"))
 	}
-	return c.finishWrite(c.do(request{method: http.MethodDelete, path: memberPath(id), isWrite: true}, nil))
 }
 
 func memberPath(id string) string { return "/v1/members/" + url.PathEscape(id) }

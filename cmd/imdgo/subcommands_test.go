@@ -19,6 +19,7 @@ import (
 	"github.com/inelpandzic/imdgo/admin"
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/manage"
+	"github.com/inelpandzic/imdgo/internal/manage/openapi"
 	"github.com/inelpandzic/imdgo/internal/testutil/testtier"
 )
 
@@ -361,4 +362,29 @@ func TestRemoveNamesTheLostPartitions(t *testing.T) {
 			t.Errorf("got exit code %d and output %q, want 0 and %q", code, out, want)
 		}
 	})
+}
+
+func TestRemoveNamesTheLossOfAMemberThatStillSeemsReachable(t *testing.T) {
+	for status, wantsLoss := range map[int]bool{http.StatusNoContent: true, http.StatusConflict: false} {
+		_, out := runAgainst(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodDelete {
+				w.WriteHeader(status)
+				return
+			}
+			_, _ = io.WriteString(w, `{"members":[{"node_id":"n3:6701/0123456789abcdef","name":"n3",
+				"partitions_lost_if_removed":[2,5]}]}`)
+		}, "remove n3")
+		if strings.Contains(out, "lose their entries: 2 5") != wantsLoss {
+			t.Errorf("after status %d, the output is %q; want the loss: %v", status, out, wantsLoss)
+		}
+	}
+}
+
+func TestFormerMemberIsNoLiveReplica(t *testing.T) {
+	ids := []string{"n1:6701/0123456789abcdef", "n2:6701/0123456789abcdef"}
+	p := openapi.Partition{Leader: ids[1], Holders: ids, Replicas: ids, DesiredReplicas: 2}
+	cells := partitionCells(p, memberList{Members: []openapi.Member{{NodeID: ids[0]}}})
+	if want := []any{"", "1 of 2", "n1 n2(unreachable)"}; !slices.Equal(cells[3:], want) {
+		t.Errorf("the leader, replicas and members are %q, want %q", cells[3:], want)
+	}
 }
