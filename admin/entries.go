@@ -25,6 +25,8 @@ const (
 	// ageHeader carries an entry's age in milliseconds, and tagCountHeader its number of tags.
 	ageHeader      = "X-Imdgo-Age-Ms"
 	tagCountHeader = "X-Imdgo-Tag-Count"
+	// warningHeader says why the program may not see the entry that was set.
+	warningHeader = "X-Imdgo-Warning"
 	// emptyKey denotes the empty key when key_encoding is base64.
 	emptyKey = "~"
 )
@@ -164,6 +166,9 @@ func (h *handler) setEntry(w http.ResponseWriter, r *request) error {
 	out, err := c.set()
 	if out.Version != 0 {
 		w.Header().Set("ETag", etag(out.Version))
+	}
+	if err == nil && out.Warning != "" {
+		w.Header().Set(warningHeader, out.Warning)
 	}
 	return err
 }

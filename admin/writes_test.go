@@ -136,6 +136,13 @@ func TestNewKeyOnAMemberWithoutTheMap(t *testing.T) {
 
 		tagged := numbersAt(t, c.Node("n1"), imdgo.TagsFunc(func(string, int) []string { return nil }))
 		check(t, tagged.Clear(t.Context()))
+		for node, wantsWarning := range map[string]bool{"n1": false, "n2": true} { // no entry tells n2 of the tags
+			header, _ := operatorAt(t, c.Node(node)).do("PUT /v1/maps/numbers/entries/first", "2", 204)
+			if got := header.Get(warningHeader); strings.Contains(got, "may not see") != wantsWarning {
+				t.Errorf("%s gives the warning %q; want one: %v", node, got, wantsWarning)
+			}
+			check(t, tagged.Clear(t.Context()))
+		}
 		check(t, tagged.Set(t.Context(), "old", 1))
 		operator.refuse("PUT /v1/maps/numbers/entries/k", "2", "cannot compute the tags")
 		operator.refuse("POST /v1/maps/numbers/entries:set", `{"key":"k","value":2,"if_absent":true}`, "the tags")

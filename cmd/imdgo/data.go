@@ -23,7 +23,7 @@ func mapSegment(name string) string {
 }
 
 // call sends an entry request with the command's flags. key is in the escaped form that the user typed.
-// result must be nil for a write.
+// result may be nil.
 func (c *cli) call(action, key string, result any) error {
 	call := c.entry
 	encoded := base64.RawURLEncoding.EncodeToString([]byte(openapi.Unescape(key)))
@@ -33,12 +33,13 @@ func (c *cli) call(action, key string, result any) error {
 	if err != nil {
 		return err
 	}
+	readField, isRead := map[string]string{"get": "ttl_ms", "list": "entries"}[action]
 	return c.do(request{
 		method:    http.MethodPost,
 		path:      "/v1/maps/" + mapSegment(c.mapName) + "/entries:" + action,
 		body:      body,
-		isWrite:   result == nil,
-		wantField: cmp.Or(map[string]string{"get": "ttl_ms", "list": "entries"}[action], "applied"),
+		isWrite:   !isRead,
+		wantField: cmp.Or(readField, "applied"),
 	}, result)
 }
 
@@ -120,7 +121,12 @@ func (c *cli) set(args []string) (err error) {
 		c.entry.Value, _ = json.Marshal(string(c.entry.Input)) // marshaling a string cannot fail
 		c.entry.Input = nil
 	}
-	return c.finishWrite(c.call("set", args[0], nil))
+	var outcome openapi.Outcome
+	err = c.call("set", args[0], &outcome)
+	if outcome.Warning != "" {
+		c.stderr.printf("imdgo set: the entry is stored, but %s\n", outcome.Warning)
+	}
+	return c.finishWrite(err)
 }
 
 // del deletes keys. If a key does not exist, del reports that and continues, since the entry may have just

@@ -388,3 +388,19 @@ func TestFormerMemberIsNoLiveReplica(t *testing.T) {
 		t.Errorf("the leader, replicas and members are %q, want %q", cells[3:], want)
 	}
 }
+
+// An empty map does not tell a member that has not opened it whether its entries need tags.
+func TestSetWarnsIfTheProgramMayNotSeeTheEntry(t *testing.T) {
+	testtier.Standard(t)
+	synctest.Test(t, func(t *testing.T) {
+		_, api := startCluster(t, func(c *imdgotest.Cluster) {
+			m, err := imdgo.OpenMap[string, int](c.Node("n2").Cache, "m", tagWithKey)
+			check(t, err)
+			check(t, m.Set(t.Context(), "expired", 1, imdgo.TTL(time.Second)))
+		})
+		code, out := runAgainst(t, api, "set -m m k 2")
+		if code != exitOK || !strings.Contains(out, "your program may not see the entry") {
+			t.Errorf("got exit code %d and output %q, want 0 and a warning", code, out)
+		}
+	})
+}

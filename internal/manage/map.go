@@ -59,6 +59,7 @@ type Map struct {
 	keyKind       value.KeyKind
 	valueEncoding value.Encoding
 	omitsJSON     bool
+	warn          func(text string) // may be nil
 }
 
 // bytesMap is a *kv.Typed[string, []byte]. With that type in Map, every package that uses imdgo would compile all of
@@ -120,6 +121,13 @@ func (m *Map) WithoutJSON() *Map {
 	without := *m
 	without.omitsJSON = true
 	return &without
+}
+
+// WithWarnings returns a copy of m that calls warn before it writes an entry that the application may not see.
+func (m *Map) WithWarnings(warn func(text string)) *Map {
+	with := *m
+	with.warn = warn
+	return &with
 }
 
 // IsRaw reports whether m writes strings or bytes, which are stored unchanged.

@@ -61,7 +61,11 @@ func (m *Map) newWrite(ctx context.Context, key string, text []byte, ttl *time.D
 	w.handle = m.kv.HandleFor(old.Entry)
 	reason := editBlocker(w.handle, old.Entry)
 	if err != nil { // the key is new
-		reason, _, err = m.CheckCreate(ctx)
+		var warning string
+		reason, warning, err = m.CheckCreate(ctx)
+		if warning != "" && m.warn != nil {
+			m.warn(warning)
+		}
 	}
 	if err != nil {
 		return w, err

@@ -69,6 +69,7 @@ type Page struct {
 type Outcome struct {
 	Applied string `json:"applied"`                  // "yes", or "pending" for a queued tag invalidation
 	Version uint64 `json:"version,omitempty,string"` // set after a conditional write
+	Warning string `json:"warning,omitempty"`        // why the program may not see the entry that was set
 }
 
 // TagsRequest is the body of a request to invalidate tags.
