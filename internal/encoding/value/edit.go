@@ -41,8 +41,10 @@ func (p *Plan) FromJSON(text []byte) ([]byte, error) {
 			return Marshal(f)
 		}
 	}
-	_, isNumber := newNumber(b)
-	lacksName := t.class == classText && isNumber
+	lacksName := false
+	if t.class == classText { // other values may be raw, and so empty
+		_, lacksName = newNumber(b)
+	}
 	if lacksName || p.Validate(b) != nil {
 		return nil, fmt.Errorf("the value %.40q does not fit type %.80s", text, t.typ)
 	}
