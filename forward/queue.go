@@ -266,7 +266,8 @@ func (q *Queue) firstPending() uint64 {
 func (q *Queue) newBatch(now time.Time) *batch {
 	b := &batch{
 		first:        q.nextSeq,
-		startTime:    startTime{Moment: Moment{At: now, Elapsed: q.cfg.Clock.Source.Elapsed()}},
+		At:           now,
+		Elapsed:      q.cfg.Clock.Source.Elapsed(),
 		barrierIndex: -1,
 		woken:        make(chan struct{}),
 	}

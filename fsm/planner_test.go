@@ -229,7 +229,7 @@ func (c countingPolicy) Victims(yield func(*store.Entry) bool) {
 // entry.
 func TestOldestMapIsEvictedFirst(t *testing.T) {
 	testtier.Standard(t)
-	for policy := command.S3FIFO; policy < command.NoEviction; policy++ {
+	for policy := range command.NoEviction {
 		l := newLeader(t, 1)
 		for _, name := range []string{"young", "old", "new"} {
 			l.proposeAll(command.AppendDeclare(nil, timeout, mapNamed(name),

@@ -1,6 +1,10 @@
 package fsm
 
-import "github.com/inelpandzic/imdgo/internal/store"
+import (
+	"slices"
+
+	"github.com/inelpandzic/imdgo/internal/store"
+)
 
 // retention holds the old values that an open view keeps in memory. The machine's mutex guards it.
 type retention struct {
@@ -23,23 +27,23 @@ type retentions []*mapRetention
 
 // retain saves the value of an entry that is about to change.
 func (all retentions) retain(e *store.Entry) {
-	for i := len(all) - 1; i >= 0; i-- {
-		all[i].retain(e)
+	for _, a := range slices.Backward(all) {
+		a.retain(e)
 	}
 }
 
 // retainRemoved saves an entry that is about to be removed.
 func (all retentions) retainRemoved(e *store.Entry) {
-	for i := len(all) - 1; i >= 0; i-- {
-		all[i].retainRemoved(e)
+	for _, a := range slices.Backward(all) {
+		a.retainRemoved(e)
 	}
 }
 
 // retainAll charges the views for all entries of a map that is about to be cleared.
 func (all retentions) retainAll(cost int64) {
-	for i := len(all) - 1; i >= 0; i-- {
-		all[i].clearedBytes = cost
-		all[i].parent.add(cost)
+	for _, a := range slices.Backward(all) {
+		a.clearedBytes = cost
+		a.parent.add(cost)
 	}
 }
 

@@ -48,7 +48,7 @@ func TestRestoredReplicaMatchesOthers(t *testing.T) {
 
 func TestBuilderRejectsInvalidRecords(t *testing.T) {
 	head := appendHeader(nil, 1, 2, 3, 4, 1<<20, 0, command.Budget{Bytes: 1})
-	table := appendMap(nil, &mapContents{mapType: 1, mapOptions: mapOptions{limits: noLimits}}, "m")
+	table := appendMap(nil, &mapContents{mapType: 1, limits: noLimits}, "m")
 	entry := appendEntryHeader(nil, "k", store.NewValue(store.Header{Version: 4}, nil, nil))
 	from := appendOrigin(nil, 1, &origin{
 		firstPending: 1,
@@ -87,9 +87,9 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 		"maximum version":      {appendHeader(nil, 1, 2, 3, math.MaxUint64, 5, 0, command.Budget{Bytes: 1})},
 		"limit of 0 bytes":     {appendHeader(nil, 1, 2, 3, 4, 0, 0, command.Budget{Bytes: 1})},
 		"entry limit of 0": {head,
-			appendMap(nil, &mapContents{mapOptions: mapOptions{limits: limits{bytes: 1}}}, "m")},
+			appendMap(nil, &mapContents{limits: limits{bytes: 1}}, "m")},
 		"unknown policy": {head,
-			appendMap(nil, &mapContents{mapOptions: mapOptions{limits: limits{1, 1, 99}}}, "m")},
+			appendMap(nil, &mapContents{limits: limits{1, 1, 99}}, "m")},
 		"truncated origin": {head, from[:len(from)-1]},
 		"version above the header's version": {head, table, appendEntryHeader(nil, "k",
 			store.NewValue(store.Header{Version: 5}, nil, nil))},
@@ -114,8 +114,8 @@ func TestBuilderRejectsInvalidRecords(t *testing.T) {
 
 func FuzzBuilder(f *testing.F) {
 	f.Add(appendMap(nil, &mapContents{
-		mapType:    1,
-		mapOptions: mapOptions{limits: noLimits},
+		mapType: 1,
+		limits:  noLimits,
 	}, "m"), appendEntryHeader(nil, "k", store.NewValue(store.Header{Version: 4}, nil, nil)))
 	f.Add(appendOrigin(nil, 1, &origin{
 		firstPending: 1,
@@ -125,7 +125,7 @@ func FuzzBuilder(f *testing.F) {
 	c := Coverage{Through: 1, CheckIns: []CheckIn{{process("a", 1), 1}}, Gaps: []Gap{{End: 2, Version: 3}}}
 	f.Add(c.record(), new(removals).record())
 	ts := tombstones{list: []tombstone{{1, 3}, {command.HashTag("x"), 4}}, clearVersion: 2, clearCursor: 1}
-	f.Add(appendMap(nil, &mapContents{mapType: sessions.Type, mapOptions: mapOptions{limits: noLimits}}, sessions.Name),
+	f.Add(appendMap(nil, &mapContents{mapType: sessions.Type, limits: noLimits}, sessions.Name),
 		ts.record())
 	f.Fuzz(func(t *testing.T, a, b []byte) {
 		build := NewBuilder()

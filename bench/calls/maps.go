@@ -176,7 +176,7 @@ var mapStructKey = []call{
 		for _, key := range f.keys {
 			c.Set(structKey{key, 1}, f.value.(record))
 		}
-		return side{contents: contents{flush: c.CleanUp}, run: func(keys []string) {
+		return side{flush: c.CleanUp, run: func(keys []string) {
 			for _, key := range keys {
 				hit(c.GetIfPresent(structKey{key, 1}))
 			}

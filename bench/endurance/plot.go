@@ -107,7 +107,7 @@ func (r *results) newPanel(title string) *panel {
 
 // line draws a value of the rows, except where it is 0.
 func (p *panel) line(name string, c color.Color, value func(row) float64, dashes ...vg.Length) {
-	l := &plotter.Line{LineStyle: draw.LineStyle{Color: c, Width: 1, Dashes: dashes}}
+	l := &plotter.Line{Color: c, Width: 1, Dashes: dashes}
 	for _, w := range p.results.rows {
 		if value(w) > 0 {
 			l.XYs = append(l.XYs, plotter.XY{X: w.Seconds / 60, Y: value(w)})
@@ -137,8 +137,8 @@ func (p *panel) useLatencyScale() {
 func (p *panel) markRestarts() {
 	for _, r := range p.results.Restarts {
 		p.Add(&plotter.Line{
-			XYs:       plotter.XYs{{X: r.Seconds / 60, Y: p.Y.Min}, {X: r.Seconds / 60, Y: p.Y.Max}},
-			LineStyle: draw.LineStyle{Color: restartColors[r.Killed], Width: 0.5},
+			XYs:   plotter.XYs{{X: r.Seconds / 60, Y: p.Y.Min}, {X: r.Seconds / 60, Y: p.Y.Max}},
+			Color: restartColors[r.Killed], Width: 0.5,
 		})
 	}
 }

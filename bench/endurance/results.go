@@ -110,8 +110,8 @@ type recorder struct {
 
 func newRecorder(budget int64, rate int, duration time.Duration) *recorder {
 	return &recorder{
-		results: results{Commit: report.Revision(), Machine: report.ThisMachine().Describe(), Budget: budget,
-			Rate: rate, Errors: make(map[string]int)},
+		Commit: report.Revision(), Machine: report.ThisMachine().Describe(), Budget: budget,
+		Rate: rate, Errors: make(map[string]int),
 		start: time.Now(), rowLength: duration / maxRows, current: newInterval(), total: newInterval(),
 	}
 }

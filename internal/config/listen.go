@@ -9,7 +9,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/internal/config/memlimit"
 	"github.com/inelpandzic/imdgo/internal/errs"
-	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/membership/discovery"
 	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/node"
@@ -111,19 +110,17 @@ func Client(c *Config) node.Config {
 // nodeConfig returns the configuration of a node without a port, a memory budget or a data directory.
 func (c *Config) nodeConfig() (node.Config, discovery.Host) {
 	cfg := node.Config{
-		Settings: membership.Settings{
-			Members:         c.Members,
-			HasSeeds:        len(c.Members) > 0,
-			BootstrapQuorum: c.bootstrapQuorum(),
-			MaxVoters:       c.Membership.MaxVoters,
-			DeadTimeout:     c.Membership.deadTimeout(c.DataDir != ""),
-			Release:         Release(),
-		},
-		ClusterName: c.Cluster,
-		Clock:       c.Clock,
-		Timeout:     c.Timeout,
-		Partitions:  c.Partitions,
-		Logger:      c.Logger,
+		Members:         c.Members,
+		HasSeeds:        len(c.Members) > 0,
+		BootstrapQuorum: c.bootstrapQuorum(),
+		MaxVoters:       c.Membership.MaxVoters,
+		DeadTimeout:     c.Membership.deadTimeout(c.DataDir != ""),
+		Release:         Release(),
+		ClusterName:     c.Cluster,
+		Clock:           c.Clock,
+		Timeout:         c.Timeout,
+		Partitions:      c.Partitions,
+		Logger:          c.Logger,
 	}
 	network, host := c.openNetwork()
 	cfg.Network = network

@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/inelpandzic/imdgo/internal/clock"
-	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/raft/raftrpc"
 	"github.com/inelpandzic/imdgo/internal/transport"
@@ -59,7 +58,7 @@ func startWithNonMember(t *testing.T) (*Node, *rpc.Pool) {
 	name := listener.Addr().String()
 	n, err := New(Config{
 		Name:     name,
-		Settings: membership.Settings{Members: []string{name, "127.0.0.1:1", "127.0.0.1:2"}},
+		Members:  []string{name, "127.0.0.1:1", "127.0.0.1:2"},
 		Listener: listener,
 		Network:  transport.TCP{},
 		Clock:    clock.System{},

@@ -30,7 +30,7 @@ func TestOldVoterStaysUntilNewOneHasFiles(t *testing.T) {
 		{ids{"down", "b"}, ids{"c"}, ids{"c", "b"}},
 		{ids{"lagging", "b"}, ids{"c"}, ids{"c", "b"}},
 	} {
-		next, ok := c.successor(&row{Row: placement.Row{Voters: step.previous}}, step.want, logs, true)
+		next, ok := c.successor(&row{Voters: step.previous}, step.want, logs, true)
 		if !ok || !slices.Equal(next.Voters, step.next) {
 			t.Errorf("from %v to %v, the voters are %v, want %v", step.previous, step.want, next.Voters, step.next)
 		}
@@ -41,7 +41,7 @@ func TestOldVoterStaysUntilNewOneHasFiles(t *testing.T) {
 // files of the other one, but not restart empty if those are gone.
 func TestPartitionWaitsIfNoOldVoterCanStay(t *testing.T) {
 	c := &coordinator{Partitions: &Partitions{storage: storage{dir: "data"}}}
-	r := &row{Row: placement.Row{Voters: []processID{"down", "lagging"}}}
+	r := &row{Voters: []processID{"down", "lagging"}}
 	logs := []placement.Report{{Node: "lagging", NoSnapshot: true}, {Node: "new"}}
 	want := []processID{"new"}
 	if next, ok := c.successor(r, want, logs, true); ok {
@@ -57,8 +57,8 @@ func TestPartitionWaitsIfNoOldVoterCanStay(t *testing.T) {
 func TestFailoverComesBeforeSlowNode(t *testing.T) {
 	members := new(health.Table)
 	for id, state := range map[string]health.Health{"slow": health.Slow, "healthy": health.Healthy} {
-		r := health.Row{Health: state, Fresh: true, Report: new(health.Report)}
-		r.NodeID = id
+		r := health.Row{Health: state, Fresh: true, Report: new(health.Report),
+			NodeID: id}
 		r.Report.Partitions = health.ReplicaStats{Process: 1, Replicas: []health.Replica{{}, {Present: true}}}
 		members.Rows = append(members.Rows, r)
 	}

@@ -47,17 +47,15 @@ func newPartition(owner *Partitions, index int) *Partition {
 	budget := memory.NewBudget(share/MinCount, false) // until the table sets a limit
 	budget.MaxLogEntry = budget.LogLimit
 	p.Group, p.epochs = group.NewPartition(owner.cfg.Metadata, group.PartitionConfig{
-		Config: group.Config{
-			Timeout:       owner.cfg.Timeout,
-			Admit:         func(transport.ClusterID, transport.Incarnation) bool { return false },
-			IsMember:      p.isPeer,
-			Budget:        budget,
-			RequestMemory: owner.RequestMemory,
-			Fail:          func(error) { wait.Notify(owner.replicaFailed) },
-			Panicked:      owner.cfg.Fail,
-			Metrics:       owner.cfg.Metrics,
-			Log:           owner.cfg.Log.With("partition", index),
-		},
+		Timeout:         owner.cfg.Timeout,
+		Admit:           func(transport.ClusterID, transport.Incarnation) bool { return false },
+		IsMember:        p.isPeer,
+		Budget:          budget,
+		RequestMemory:   owner.RequestMemory,
+		Fail:            func(error) { wait.Notify(owner.replicaFailed) },
+		Panicked:        owner.cfg.Fail,
+		Metrics:         owner.cfg.Metrics,
+		Log:             owner.cfg.Log.With("partition", index),
 		Number:          p.groupNumber,
 		MaxSnapshotSize: p.maxSnapshotSize,
 		MayRespond:      owner.InContact,

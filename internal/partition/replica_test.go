@@ -56,13 +56,11 @@ func (p *process) boot(dir string) {
 	p.Helper()
 	budget := memory.NewBudget(2<<20, false)
 	metadata := group.NewMetadata(group.MetadataConfig{
-		Config: group.Config{
-			Timeout: time.Second,
-			Budget:  budget,
-			Fail:    p.fail,
-			Log:     p.log,
-		},
-		Source: clock.System{},
+		Timeout: time.Second,
+		Budget:  budget,
+		Fail:    p.fail,
+		Log:     p.log,
+		Source:  clock.System{},
 	})
 	id := &group.Identity{Name: p.name, Incarnation: p.node.Incarnation}
 	id.SetCluster(7) // shared by all nodes
@@ -71,7 +69,7 @@ func (p *process) boot(dir string) {
 		p.Fatal(err)
 	}
 	p.member = membership.New(membership.Config{
-		Settings: membership.Settings{MaxVoters: 1, Seeds: discovery.NewSeeds(discovery.Host{}, nil)},
+		MaxVoters: 1, Seeds: discovery.NewSeeds(discovery.Host{}, nil),
 		Pool:     p.node.Pool,
 		Log:      p.log,
 		Process:  new(membership.Process),
@@ -213,7 +211,7 @@ func TestOneSealedReplicaForcesNewEpoch(t *testing.T) {
 		"a": {{Epoch: 3, Present: true, IsLeader: true, Used: 1}}, // too large for c
 		"c": {{Epoch: 3, Sealed: true}},
 	}
-	if !c.stepPartition(t.Context(), cv, 0, &row{Row: placement.Row{Epoch: 3, Voters: []processID{"a"}}}) {
+	if !c.stepPartition(t.Context(), cv, 0, &row{Epoch: 3, Voters: []processID{"a"}}) {
 		t.Error("stepPartition = false, want true")
 	}
 }

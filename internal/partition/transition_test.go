@@ -4,16 +4,15 @@ import (
 	"testing"
 
 	"github.com/inelpandzic/imdgo/internal/encoding/protocol"
-	"github.com/inelpandzic/imdgo/internal/placement"
 )
 
 func TestChooseTransition(t *testing.T) {
 	const epoch = 5
 	var (
-		empty     = row{Row: placement.Row{Epoch: epoch, Start: emptyStart(epoch)}}
+		empty     = row{Epoch: epoch, Start: emptyStart(epoch)}
 		started   = row{Row: empty.Row, Started: true}
 		retained  = row{Row: empty.Row, Retained: true}
-		continued = row{Row: placement.Row{Epoch: epoch, Start: protocol.LogPosition{Term: 3, Index: 70}}}
+		continued = row{Epoch: epoch, Start: protocol.LogPosition{Term: 3, Index: 70}}
 	)
 	running := localState{isVoter: true}
 	recovered := func(epoch uint64) localState { return localState{isVoter: true, retained: epoch} }

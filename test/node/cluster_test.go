@@ -12,7 +12,6 @@ import (
 
 	"github.com/inelpandzic/imdgo/imdgotest"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
-	"github.com/inelpandzic/imdgo/internal/membership"
 	"github.com/inelpandzic/imdgo/internal/memory"
 	"github.com/inelpandzic/imdgo/internal/node"
 	"github.com/inelpandzic/imdgo/internal/partition"
@@ -75,7 +74,7 @@ func (c *testCluster) start(i int) *node.Node {
 		dataDir = filepath.Join(c.dir, host(i))
 	}
 	n, err := node.New(node.Config{
-		Settings:   membership.Settings{Members: c.names, MaxVoters: 5},
+		Members: c.names, MaxVoters: 5,
 		Name:       c.names[i],
 		Listener:   l,
 		Network:    network,

@@ -269,8 +269,8 @@ func wantNames(t *testing.T, s *discovery.Seeds, want ...string) {
 
 func TestNamesOfServices(t *testing.T) {
 	dns := &cnameDNS{
-		fakeDNS: fakeDNS{hosts: map[string]string{"shop": "10.0.0.1", "pod": "10.0.0.2"},
-			services: map[string][]*net.SRV{"_imdgo._tcp.shop": {{Target: "pod."}}}},
+		hosts:    map[string]string{"shop": "10.0.0.1", "pod": "10.0.0.2"},
+		services: map[string][]*net.SRV{"_imdgo._tcp.shop": {{Target: "pod."}}},
 		qualified: map[string]string{
 			"shop":             "Shop.production.svc.cluster.local.",
 			"_imdgo._tcp.shop": "_imdgo._tcp.shop.Production.svc.cluster.local.",
@@ -316,7 +316,7 @@ func TestNamesStayAsWrittenWithoutQualifiedNames(t *testing.T) {
 
 func TestStaticSeedsNeedNoQualifiedNames(t *testing.T) {
 	dns := &cnameDNS{
-		fakeDNS:   fakeDNS{hosts: map[string]string{"a": "10.0.0.1"}},
+		hosts:     map[string]string{"a": "10.0.0.1"},
 		qualified: map[string]string{"a": "a.example.com."}}
 	s := seeds(t, dns, "a", "b")
 	s.Addresses(t.Context(), 0)
@@ -330,7 +330,7 @@ func TestStaticSeedsNeedNoQualifiedNames(t *testing.T) {
 // The lookup of qualified names uses the same timeout as that of addresses.
 func TestQualifiedNameLookupTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dns := &cnameDNS{fakeDNS: fakeDNS{hosts: map[string]string{"shop": "10.0.0.1"}}, silent: true}
+		dns := &cnameDNS{hosts: map[string]string{"shop": "10.0.0.1"}, silent: true}
 		wantAddresses(t, seeds(t, dns, "dns:shop"), "10.0.0.1")
 		if took := time.Since(start); took != 2*time.Second {
 			t.Errorf("lookup took %v, want 2s", took)

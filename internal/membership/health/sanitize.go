@@ -119,8 +119,8 @@ func sanitizeStruct(v reflect.Value) {
 	case *reportRequest:
 		s.Partitions = s.Partitions[:min(len(s.Partitions), MaxPartitions)]
 	}
-	for i := range v.NumField() {
-		sanitize(v.Field(i))
+	for _, field := range v.Fields() {
+		sanitize(field)
 	}
 }
 

@@ -29,10 +29,9 @@ type subject struct {
 // newSubject starts b. Its seeds are the given letters. If there are voters, it is a member of their cluster 7, and
 // has had no leader for a while.
 func newSubject(seeds string, voters ...transport.NodeID) *subject {
-	s := &subject{clock: time.Unix(1e9, 0), Observed: Observed{
+	s := &subject{clock: time.Unix(1e9, 0),
 		Seeds: letters(seeds), SeedAddrs: letters(seeds), Members: voters, Voters: voters, HasState: true,
-		AddressChecked: true, NewIncarnation: restarted(b1).Incarnation(), NewCluster: 9, Successor: 8,
-	}}
+		AddressChecked: true, NewIncarnation: restarted(b1).Incarnation(), NewCluster: 9, Successor: 8}
 	cfg := Config{Policy: NewPolicy(SeedConfig{Len: len(seeds), MaxVoters: 5}), Self: b1, InSeeds: true}
 	if len(voters) > 0 {
 		cfg.Cluster, s.LastLog = 7, protocol.LogPosition{Index: 5, Term: 1}
@@ -95,7 +94,7 @@ func expect[T any](t *testing.T, what string, got, want T) {
 	}
 }
 
-func ignoring(ids ...transport.Incarnation) Peer { return Peer{Status: Status{Ignored: ids}} }
+func ignoring(ids ...transport.Incarnation) Peer { return Peer{Ignored: ids} }
 
 func TestStoppedNodeRejectsRequests(t *testing.T) {
 	s := newSubject("abc")
@@ -122,7 +121,7 @@ func TestPollDelays(t *testing.T) {
 	s.round(s.response(a1, Peer{Cluster: 7, Leader: a1}))
 	expect(t, "polls right after a join request", has[Poll](s.send(Tick{})), false)
 
-	s = &subject{Observed: Observed{Members: []transport.NodeID{a1, b1}, Voters: []transport.NodeID{a1, b1}},
+	s = &subject{Members: []transport.NodeID{a1, b1}, Voters: []transport.NodeID{a1, b1},
 		clock: s.clock}
 	s.Machine = New(s.clock, Config{Self: b1, Cluster: 7, HasLog: true}, nil)
 	s.wait(time.Minute)

@@ -450,8 +450,8 @@ func (h *hasher) add(v reflect.Value) {
 			}
 		case observedType, configType: // one is replaced before every use, and the other follows from the node
 		default:
-			for i := range v.NumField() {
-				h.add(v.Field(i))
+			for _, field := range v.Fields() {
+				h.add(field)
 			}
 		}
 	case reflect.Slice:

@@ -10,7 +10,7 @@ import (
 
 func TestPromiseIsExclusive(t *testing.T) {
 	s := newSubject("abcde")
-	others := []Response{s.response(a1, Peer{Status: Status{CanBootstrap: true}}), s.response(c1, Peer{})}
+	others := []Response{s.response(a1, Peer{CanBootstrap: true}), s.response(c1, Peer{})}
 	s.round(others...)
 	expect(t, "CanBootstrap before a promise", s.Status().CanBootstrap, true)
 	expect(t, "promise to a", s.grants(a1, 1), true)
@@ -73,14 +73,14 @@ func TestPollReviewsPromise(t *testing.T) {
 		Peer
 		want State
 	}{
-		"attempt in progress": {a1, Peer{Status: Status{LastAttempt: 3, State: Bootstrapping}}, Promised},
-		"bootstrapped": {a1, Peer{Status: Status{LastAttempt: 3}, Cluster: 7, Voters: []transport.NodeID{a1, b1}},
+		"attempt in progress": {a1, Peer{LastAttempt: 3, State: Bootstrapping}, Promised},
+		"bootstrapped": {a1, Peer{LastAttempt: 3, Cluster: 7, Voters: []transport.NodeID{a1, b1}},
 			Joining},
-		"aborted":                  {a1, Peer{Status: Status{LastAttempt: 4}}, Discovering},
-		"later attempt":            {a1, Peer{Status: Status{LastAttempt: 5, State: Bootstrapping}}, Discovering},
-		"older than the promise":   {a1, Peer{Status: Status{LastAttempt: 2}}, Promised},
+		"aborted":                  {a1, Peer{LastAttempt: 4}, Discovering},
+		"later attempt":            {a1, Peer{LastAttempt: 5, State: Bootstrapping}, Discovering},
+		"older than the promise":   {a1, Peer{LastAttempt: 2}, Promised},
 		"new incarnation":          {restarted(a1), Peer{}, Stopped},
-		"about to recover as a1":   {restarted(a1), Peer{Status: Status{NextIncarnation: 1}}, Promised},
+		"about to recover as a1":   {restarted(a1), Peer{NextIncarnation: 1}, Promised},
 		"voters without a cluster": {c1, Peer{Voters: []transport.NodeID{a1, b1, c1}}, Promised},
 		"another member awaits it": {c1, Peer{Cluster: 7, Voters: []transport.NodeID{a1, b1, c1}}, Joining},
 	} {
@@ -94,7 +94,7 @@ func TestPollReviewsPromise(t *testing.T) {
 // The bootstrapper is gone only after an uninterrupted silence or refusal.
 func TestPromiseTimers(t *testing.T) {
 	silent, refused := Response{Addr: "a"}, Response{Addr: "a", Outcome: Refused}
-	alive := Response{"a", Responded, Peer{ID: a1, Status: Status{LastAttempt: 1, State: Bootstrapping}}}
+	alive := Response{"a", Responded, Peer{ID: a1, LastAttempt: 1, State: Bootstrapping}}
 	for name, tt := range map[string]struct {
 		seeds string
 		polls []Response // 6 s apart

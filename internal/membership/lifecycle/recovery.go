@@ -72,9 +72,12 @@ func (m *Machine) considerRecovery(s *survey, voters []transport.NodeID, mode Re
 	newer := s.peers(func(r Peer) bool { return r.Cluster == m.cluster && r.LastLog.After(m.local.LastLog) })
 	required = append(required, idsOf(newer)...)
 	m.attempt = attempt{
-		Attempt:  Attempt{Number: m.lastAttempt, NextIncarnation: m.local.NewIncarnation},
-		listing:  s.Listing,
-		recovery: recovery{mode: mode, required: required, prospects: s.peers(m.isCandidate)},
+		Number:          m.lastAttempt,
+		NextIncarnation: m.local.NewIncarnation,
+		listing:         s.Listing,
+		mode:            mode,
+		required:        required,
+		prospects:       s.peers(m.isCandidate),
 	}
 	m.startRecovery("the quorum is permanently lost")
 }
@@ -90,7 +93,7 @@ func (m *Machine) forceRecovery() {
 	case m.hasConsented():
 		m.emit(Reply{Err: errOtherRecovering})
 	default:
-		m.attempt = attempt{recovery: recovery{mode: RecoverManual}}
+		m.attempt = attempt{mode: RecoverManual}
 		m.startRecovery("an operator has requested it")
 	}
 }

@@ -60,12 +60,10 @@ func TestOwnWriteInSnapshotIsReadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timestamp = int64(time.Hour)
 		g := NewMetadata(MetadataConfig{
-			Config: Config{
-				Timeout: time.Minute,
-				Budget:  memory.NewBudget(1<<30, false),
-				Log:     hclog.NewNullLogger(),
-			},
-			Source: frozenSource{},
+			Timeout: time.Minute,
+			Budget:  memory.NewBudget(1<<30, false),
+			Log:     hclog.NewNullLogger(),
+			Source:  frozenSource{},
 		})
 		g.Clock.RaiseFloor(timestamp - 1) // from an earlier snapshot
 		r, err := g.openReplica(new(Identity), "")

@@ -189,7 +189,8 @@ func (m *stateMachine) StoreConfiguration(index uint64, configuration raft.Confi
 		return
 	}
 	m.meta = stateMeta{
-		LogPosition:        protocol.LogPosition{Index: index, Term: entry.Term},
+		Index:              index,
+		Term:               entry.Term,
 		configuration:      configuration.Clone(),
 		configurationIndex: index,
 	}

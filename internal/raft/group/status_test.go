@@ -40,12 +40,10 @@ func awaitMutex(t *testing.T, function string) {
 // result must describe the state either before or after that entry.
 func TestUsageIsConsistentDuringApply(t *testing.T) {
 	g := NewMetadata(MetadataConfig{
-		Config: Config{
-			Timeout: time.Minute,
-			Budget:  memory.NewBudget(1<<30, false),
-			Log:     hclog.NewNullLogger(),
-		},
-		Source: clock.System{},
+		Timeout: time.Minute,
+		Budget:  memory.NewBudget(1<<30, false),
+		Log:     hclog.NewNullLogger(),
+		Source:  clock.System{},
 	})
 	sample := make(chan Usage, 1)
 	g.State = fsm.New(func(origin, _ uint64, _ []command.Result, _ int64) {
@@ -90,13 +88,11 @@ func (noopMembership) ReportReads(context.Context, []byte)    {}
 // startReplica runs a replica of the metadata group, which has yet to be bootstrapped.
 func startReplica(t *testing.T, m Membership) (*Group, *Replica, *rpc.Pool) {
 	g := NewMetadata(MetadataConfig{
-		Config: Config{
-			Timeout: time.Minute,
-			Budget:  memory.NewBudget(1<<30, false),
-			Log:     hclog.NewNullLogger(),
-			Fail:    func(err error) { t.Error(err) },
-		},
-		Source: clock.System{},
+		Timeout: time.Minute,
+		Budget:  memory.NewBudget(1<<30, false),
+		Log:     hclog.NewNullLogger(),
+		Fail:    func(err error) { t.Error(err) },
+		Source:  clock.System{},
 	})
 	id, err := NewIdentity("a:1", nil)
 	if err != nil {

@@ -448,7 +448,8 @@ func (t *Transport) RequestCampaign(ctx context.Context, target transport.NodeID
 // After Close, it still queues the request, but does not wait. Only stepping down fails a leader's pending appends.
 func (t *Transport) StepDown(ctx context.Context) error {
 	request := &raft.RequestVoteRequest{
-		RPCHeader:          raft.RPCHeader{ProtocolVersion: ProtocolVersion, Addr: []byte("none")},
+		ProtocolVersion:    ProtocolVersion,
+		Addr:               []byte("none"),
 		Term:               t.cfg.Term() + 1,
 		LeadershipTransfer: true,
 	}
@@ -466,11 +467,11 @@ func (t *Transport) StepDown(ctx context.Context) error {
 // Campaign makes this node start an election immediately, without waiting for the heartbeat timeout.
 func (t *Transport) Campaign(ctx context.Context) error {
 	self := []byte(t.cfg.Self)
-	response, err := t.callLocal(ctx, &raft.TimeoutNowRequest{RPCHeader: raft.RPCHeader{
+	response, err := t.callLocal(ctx, &raft.TimeoutNowRequest{
 		ProtocolVersion: ProtocolVersion,
 		ID:              self,
 		Addr:            self,
-	}})
+	})
 	err = errors.Join(err, response.Error)
 	if err != nil {
 		return fmt.Errorf("starting election: %w", err)

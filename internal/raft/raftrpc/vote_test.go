@@ -52,8 +52,8 @@ func requestVote(t *testing.T, log raft.LogStore, stable raft.StableStore, candi
 	}
 	var response raft.RequestVoteResponse
 	err = sender.RequestVote("voter", addr, &raft.RequestVoteRequest{
-		RPCHeader: raft.RPCHeader{ProtocolVersion: c.ProtocolVersion, Addr: []byte(candidate)},
-		Term:      term, LastLogIndex: last, LastLogTerm: 1,
+		ProtocolVersion: c.ProtocolVersion, Addr: []byte(candidate),
+		Term: term, LastLogIndex: last, LastLogTerm: 1,
 	}, &response)
 	err = errors.Join(err, r.Shutdown().Error())
 	if err != nil {

@@ -75,11 +75,12 @@ func fill(paragraph []string) []string {
 	}
 	prefix := prefixOf(paragraph[0])
 	indent := strings.Repeat(" ", len(prefix))
-	text := paragraph[0][len(prefix):]
+	var text strings.Builder
+	text.WriteString(paragraph[0][len(prefix):])
 	for _, line := range paragraph[1:] {
-		text += " " + strings.TrimSpace(line)
+		text.WriteString(" " + strings.TrimSpace(line))
 	}
-	all := words(text)
+	all := words(text.String())
 	lines := []string{prefix + all[0]}
 	for _, w := range all[1:] {
 		last := len(lines) - 1

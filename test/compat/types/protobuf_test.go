@@ -81,11 +81,11 @@ func checkUser[U user[U]](t *testing.T, want U) {
 
 func TestCallersMayAppendToTheSlicesOfAProtobufMessage(t *testing.T) {
 	open := &openpb.User{Roles: roles}
-	checkUser(t, &openpb.User{Name: proto.String("Ada"), Roles: roles, Reports: []*openpb.User{open, open, open},
+	checkUser(t, &openpb.User{Name: new("Ada"), Roles: roles, Reports: []*openpb.User{open, open, open},
 		Deputies: map[string]*openpb.User{"a": open}})
 
 	opaque := opaquepb.User_builder{Roles: roles}.Build()
-	checkUser(t, opaquepb.User_builder{Name: proto.String("Ada"), Roles: roles,
+	checkUser(t, opaquepb.User_builder{Name: new("Ada"), Roles: roles,
 		Reports: []*opaquepb.User{opaque, opaque, opaque}, Deputies: map[string]*opaquepb.User{"a": opaque}}.Build())
 
 	teams := store(t, opaquepb.Team_builder{Owner: opaque}.Build(), protobuf)

@@ -3,6 +3,7 @@ package demo
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/inelpandzic/imdgo/monitor"
@@ -46,16 +47,16 @@ func (d *demo) drawReplicas(p *process) {
 	for _, n := range d.nodes {
 		id := d.stats(n).NodeID
 		held := 0
-		row := ""
+		var row strings.Builder
 		for _, q := range partitions {
 			if slices.Contains(q.Replicas, id) {
 				held++
-				row += "█"
+				row.WriteString("█")
 			} else {
-				row += "·"
+				row.WriteString("·")
 			}
 		}
-		fmt.Fprintf(d.out, "   %-15s %s  %d of %d partitions\n", n.name, row, held, len(partitions))
+		fmt.Fprintf(d.out, "   %-15s %s  %d of %d partitions\n", n.name, row.String(), held, len(partitions))
 	}
 	d.check(!slices.ContainsFunc(partitions, incomplete), "Each of the %d partitions has two replicas.",
 		len(partitions))

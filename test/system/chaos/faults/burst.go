@@ -55,7 +55,7 @@ func (in *Injector) setEverywhere(node string, keys []string) bool {
 		return false
 	}
 	for _, other := range in.others(node) {
-		if !succeeds(other, call.Call{Kind: call.Read, Consistency: call.Consistency{Linearizable: true}}) {
+		if !succeeds(other, call.Call{Kind: call.Read, Linearizable: true}) {
 			return false
 		}
 	}

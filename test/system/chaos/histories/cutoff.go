@@ -135,7 +135,7 @@ func (c *cutOffs) checkEntries() error {
 	lost := 0
 	for _, key := range c.acknowledged {
 		r := caller.Do(&call.Call{Kind: call.Read, Map: cutOffMap, Keys: []string{key},
-			Consistency: call.Consistency{Linearizable: true}, Timeout: maxResume})
+			Linearizable: true, Timeout: maxResume})
 		if r.Outcome == call.Absent {
 			lost++
 		} else if r.Outcome != call.Done {

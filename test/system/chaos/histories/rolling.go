@@ -138,5 +138,5 @@ func (n *node) awaitProbes(timeout time.Duration) string {
 // cluster, so it notices if a new cluster has replaced the old one.
 func (n *node) do(kind call.Kind, key string) call.Result {
 	return call.NewCaller(n.process()).Do(&call.Call{Kind: kind, Map: rollingMap, Keys: []string{key}, Value: 1,
-		Consistency: call.Consistency{Linearizable: true}, Timeout: maxRollingStall})
+		Linearizable: true, Timeout: maxRollingStall})
 }

@@ -25,8 +25,8 @@ func (w *counters) Clients() []func(*Client) {
 
 func (w *counters) increment(c *Client) {
 	for c.Next() {
-		req := call.Call{Kind: call.Read, Map: w.mapName(), Keys: []string{fmt.Sprint(c.IntN(counterCount))}}
-		req.Linearizable = c.IntN(2) == 0
+		req := call.Call{Kind: call.Read, Map: w.mapName(), Keys: []string{fmt.Sprint(c.IntN(counterCount))},
+			Linearizable: c.IntN(2) == 0}
 		e := c.DoOnAny(req)
 		if e == nil || e.Result.Outcome > call.Absent {
 			continue
@@ -46,11 +46,11 @@ func (w *counters) Finish(c *Client) {
 	for i := range counterCount {
 		for _, node := range c.recorder.run.Cluster.Names() {
 			c.Do(node, call.Call{
-				Kind:        call.Read,
-				Map:         w.mapName(),
-				Keys:        []string{fmt.Sprint(i)},
-				Consistency: call.Consistency{Linearizable: true},
-				Timeout:     finalTimeout,
+				Kind:         call.Read,
+				Map:          w.mapName(),
+				Keys:         []string{fmt.Sprint(i)},
+				Linearizable: true,
+				Timeout:      finalTimeout,
 			})
 		}
 	}

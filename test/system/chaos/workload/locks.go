@@ -38,10 +38,10 @@ func (w *locks) acquire(c *Client) {
 				time.Sleep(e.To + ttl - time.Since(c.recorder.run.Start) - time.Millisecond)
 				for range 8 {
 					c.DoOnAny(call.Call{
-						Kind:        call.Read,
-						Map:         lockMap,
-						Keys:        req.Keys,
-						Consistency: call.Consistency{Linearizable: true},
+						Kind:         call.Read,
+						Map:          lockMap,
+						Keys:         req.Keys,
+						Linearizable: true,
 					})
 				}
 				e = nil
@@ -63,10 +63,10 @@ func (w *locks) read(c *Client) {
 	for c.Next() {
 		key, _ := lockKey(c.IntN(len(lockTTLs)))
 		c.DoOnAny(call.Call{
-			Kind:        call.Read,
-			Map:         lockMap,
-			Keys:        []string{key},
-			Consistency: call.Consistency{Linearizable: c.IntN(2) == 0},
+			Kind:         call.Read,
+			Map:          lockMap,
+			Keys:         []string{key},
+			Linearizable: c.IntN(2) == 0,
 		})
 	}
 }

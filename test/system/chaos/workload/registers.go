@@ -43,10 +43,10 @@ func (w *registers) use(c *Client) {
 	for c.Next() {
 		key := fmt.Sprint(w.started.Add(1) / callsPerRegister)
 		req := call.Call{
-			Kind:        call.Read,
-			Map:         registerMap,
-			Keys:        []string{key},
-			Consistency: call.Consistency{Linearizable: true},
+			Kind:         call.Read,
+			Map:          registerMap,
+			Keys:         []string{key},
+			Linearizable: true,
 		}
 		last := seen[key]
 		switch kind := c.IntN(12); {
@@ -89,11 +89,11 @@ func (w *registers) Finish(c *Client) {
 		for i := range int64(3) {
 			key := fmt.Sprint(max(w.started.Load()/callsPerRegister-i, 0))
 			c.Do(node, call.Call{
-				Kind:        call.Read,
-				Map:         registerMap,
-				Keys:        []string{key},
-				Consistency: call.Consistency{Linearizable: true},
-				Timeout:     finalTimeout,
+				Kind:         call.Read,
+				Map:          registerMap,
+				Keys:         []string{key},
+				Linearizable: true,
+				Timeout:      finalTimeout,
 			})
 		}
 	}

@@ -125,11 +125,11 @@ func (w *streams) Finish(c *Client) {
 		for id := range int64(streamCount) {
 			for _, key := range (stream{id, w.epoch[id].Load()}).keys() {
 				c.Do(node, call.Call{
-					Kind:        call.Read,
-					Map:         streamMap,
-					Keys:        []string{key},
-					Consistency: call.Consistency{Linearizable: true},
-					Timeout:     finalTimeout,
+					Kind:         call.Read,
+					Map:          streamMap,
+					Keys:         []string{key},
+					Linearizable: true,
+					Timeout:      finalTimeout,
 				})
 				c.Do(node, call.Call{Kind: call.Read, Map: streamMap, Keys: []string{key}, Timeout: finalTimeout})
 			}

@@ -418,10 +418,10 @@ func (c *Client) DoOnAny(req call.Call) *Event {
 func (c *Client) maybeReadBack(name, key string) {
 	if c.IntN(4) == 0 {
 		c.Do(c.AnyNode(), call.Call{
-			Kind:        call.Read,
-			Map:         name,
-			Keys:        []string{key},
-			Consistency: call.Consistency{Linearizable: true},
+			Kind:         call.Read,
+			Map:          name,
+			Keys:         []string{key},
+			Linearizable: true,
 		})
 	}
 }
