@@ -31,6 +31,7 @@ import (
 //   - It is a member with a data directory that has closed, and restarts where it cannot be dialed.
 //   - It has another node's name and no cluster, and the owner of that name restarts from disk within a second.
 //   - It is a member whose name's owner has returned, and it closes in the 5 s that it needs to notice that.
+//   - All members that it contacts still run commit 9dbdf717.
 
 const (
 	// minVisit is how long a process must keep making contact before its exit leaves a gap. A node that joins or leaves
