@@ -29,6 +29,9 @@
 // [process.HoldServiceHeap]. That memory holds no pointers, so the collector need not scan it, and the tables do not
 // count it as the cache's heap. The runs with faults and failovers do without it.
 //
+// In a process that holds only a small cache, Go's collector takes most of the time of a local cache's write or miss.
+// No service has so small a heap, and a ratio to such a time would flatter imdgo.
+//
 // # A service with a database
 //
 //	go run . -cases database -duration 4s
@@ -145,6 +148,29 @@
 //     15.
 //
 // A reload restarts the TTL, and so saves a later query; the extra queries are net of that.
+//
+// A deploy reloads the keys in use once for the whole service, whereas otter refills each instance. But a fix takes
+// effect later: imdgo serves the old release's values on all instances until a minute after the rollout, and otter only
+// on those that it has yet to replace. So imdgo has more wrong reads in a deploy. A canary starts with the others'
+// correct values, and has fewer, but its rollback reloads the whole service.
+//
+// Any instance may have died between a commit and its Invalidate, so imdgo reloads the keys in use of the whole
+// service, spread over a minute. otter loses only the entries of the instance that stopped, and its other instances
+// keep any stale value until it expires. So a crash costs imdgo as much as a local cache, and a lasting failure much
+// more:
+//
+//   - A crash costs about as many extra queries, at a higher peak: the requests to all instances cause reloads, and not
+//     only those to the restarted one.
+//   - A restart without Close reloads the keys in use every minute while it lasts, so a slower one costs more. otter
+//     refills each instance once.
+//   - A crash loop costs several times as many extra queries. A short-lived otter loads only the keys that are read
+//     from it, whereas imdgo reloads everything in use once or twice per crash.
+//   - A dead member costs otter nothing, and even leaves one cache fewer to fill. imdgo cannot tell it from an isolated
+//     instance that still writes to the database, so it reloads every minute until the member is removed, and once more
+//     afterwards. With data directories, this is the most expensive incident. imdgo remove or a shorter
+//     WithDeadMemberTimeout ends it sooner.
+//
+// Repeated failures do not raise the peak, because a key is reloaded at most about once a minute.
 //
 // # Reads
 //
