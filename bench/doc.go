@@ -87,6 +87,13 @@
 //   - The machine's busy share also counts the clients, the database and the delay. Above about 60 %, the latencies
 //     describe queues for the CPU rather than the caches.
 //
+// Redis and rueidis wait for their SET after a miss, and decode every hit. imdgo stores in the background, and like
+// otter, returns a decoded struct. If Redis's clients did not wait for that SET, their misses would be somewhat faster.
+//
+// The rounds are short. A round has about 1,200 or 2,000 requests, so its p99 rests on 12 or 20 of them, and its
+// updates are as few. With 99 % hits and one read, the p99 lies at the border between hits and misses. Every cache
+// holds all that it loads, and the rounds are too short to include a fair share of garbage collection.
+//
 // # The service during faults
 //
 //	go run . -cases fault -rounds 1
@@ -109,6 +116,11 @@
 // restarted instance starts empty, and so serves the new rows, whereas imdgo's receives the old entries. That is why
 // pub/sub has fewer stale reads at first. The case healing observes the writer's death for 610 s, in one round, until
 // pub/sub heals too. The staleness of pub/sub grows with the TTL, and imdgo's does not.
+//
+// During faults, the extra queries understate the cost for both caches, because a rare row is reloaded only at its next
+// read. Most of pub/sub's queries after the crash of Redis come from bypassing the cache. A variant that keeps using
+// the cache makes fewer queries, but serves old values while Redis is down. The loss of a host, which only a timeout
+// detects, is not among these faults.
 //
 // # Database queries
 //
