@@ -100,6 +100,13 @@
 //   - A node with a data directory and its duplicate keep separate clusters if the duplicate bootstrapped during a
 //     network partition, or uses an alias of the name with a quorum of 1.
 //
+// # Models
+//
+// model_test.go searches all interleavings of the real machine, for up to three nodes, listed or in DNS, and a bounded
+// depth. change_test.go enumerates crashes during a change of configuration, for up to five voters, and random_test.go
+// plays random sequences of changes before a crash. A coarser model in package quorum covers up to seven seeds and
+// unlimited failures. Cluster tests and the chaos harness cover stale DNS and data directories.
+//
 // # Rounds
 //
 // A [Tick] starts a round. At most one of the actions that a step returns yields a result, and it comes last.
