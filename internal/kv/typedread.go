@@ -15,19 +15,12 @@ import (
 // This file implements the reads of a [Typed].
 
 // Get reads the local value under key in a replicated map into *v, which must be zero, in the five steps of
-// ARCHITECTURE.md. meta is nil, except for GetEntry.
+// ARCHITECTURE.md. meta is nil, except for GetEntry. loadCtx is nil, except for GetOrLoad, which has more hits after a
+// gap if it is not nested.
 //
 // This is the hot path. For an entry in the read table, it allocates nothing unless it must decode or copy the value,
 // and takes no lock, except for a map's first read after a [tally] has been summed.
-func (t *Typed[K, V]) Get(key K, v *V, meta *Meta) bool { return t.get(key, v, meta, nil) }
-
-// GetForLoad is the [Typed.Get] of a GetOrLoad with the given context. It has more hits after a gap, because it can
-// tell that the call is not nested.
-func (t *Typed[K, V]) GetForLoad(ctx context.Context, key K, v *V) bool {
-	return t.get(key, v, nil, ctx)
-}
-
-func (t *Typed[K, V]) get(key K, v *V, meta *Meta, loadCtx context.Context) (hit bool) {
+func (t *Typed[K, V]) Get(key K, v *V, meta *Meta, loadCtx context.Context) (hit bool) {
 	r := &t.reader
 	if meta != nil {
 		r = &t.entryReader
@@ -129,7 +122,7 @@ func (t *Typed[K, V]) GetMany(keys []K) map[K]V {
 	values := make(map[K]V, len(keys))
 	for _, key := range keys {
 		var v V
-		if t.Get(key, &v, nil) {
+		if t.Get(key, &v, nil, nil) {
 			values[key] = v
 		}
 	}
@@ -185,7 +178,7 @@ func (t *Typed[K, V]) GetEntry(ctx context.Context, key K, opts *ReadOptions, v 
 	isPlain := !opts.Explicit && opts.Err == nil && guard.IsActive(ctx)
 	if isPlain && t.entryReader.mayServeEntries() {
 		before := t.m.replicaState()
-		hit := t.Get(key, v, meta)
+		hit := t.Get(key, v, meta, nil)
 		if hit {
 			return nil
 		}
