@@ -1,6 +1,7 @@
 package value
 
 import (
+	"bytes"
 	"fmt"
 	"reflect"
 	"slices"
@@ -132,9 +133,18 @@ func isRenamedZero(encoded []byte, missing []*field) bool {
 		if !fits {
 			return false
 		}
+		if f.plan.isEncodedZero(encoded) { // of a struct, an array or an enum with names
+			return true
+		}
 		v, ok := planOf(reflect.TypeFor[any](), untyped).tryDecode(encoded) // the field's type may ignore a part
 		return ok && (v.IsNil() || isBlank(v.Elem()))
 	})
+}
+
+// isEncodedZero reports whether encoded is exactly what the type stores for its zero value.
+func (p *Plan) isEncodedZero(encoded []byte) bool {
+	zero, err := p.encodeValue(reflect.New(p.typ).Elem(), MaxBytes, false)
+	return err == nil && bytes.Equal(zero, encoded)
 }
 
 // tryDecode decodes a value without looking for renames.

@@ -3,6 +3,7 @@ package value_test
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"strings"
 	"testing"
@@ -149,17 +150,23 @@ func TestMergeDropsTheZeroOfARenamedField(t *testing.T) {
 		Blocked bool
 		Roles   []string
 		Home    address
+		Level   slog.Level
+		Device  [2]byte
 	}
 	type object = map[string]any
-	const fields = `{"Blocked":true,"Roles":null,"Home":{"City":""}`
+	const fields = `{"Blocked":true,"Roles":null,"Home":{"City":""},"Level":"SU5GTw==","Device":"AAA="`
 	for _, test := range []struct {
 		stored object
 		want   string
 	}{
 		{object{"Banned": false}, fields + `}`},
 		{object{"Scopes": []string{}}, fields + `}`},
+		{object{"Address": object{"City": ""}}, fields + `}`},
+		{object{"Severity": []byte("INFO")}, fields + `}`},
+		{object{"Phone": []byte{0, 0}}, fields + `}`},
 		{object{"Banned": false, "Blocked": false}, fields + `,"Banned":false}`},
-		{object{"Visits": 0}, fields + `,"Visits":0}`},
+		{object{"Weight": 0.5}, fields + `,"Weight":0.5}`},
+		{object{"Visits": 0, "Level": []byte("INFO")}, fields + `,"Visits":0}`},
 		{object{"Owner": object{"Name": "Ada"}}, fields + `,"Owner":{"Name":"Ada"}}`}, // Home would read it as zero
 	} {
 		plan := mustPlan[*session](t)
