@@ -55,12 +55,15 @@ func (r *request) isMorePatientThan(other *request) bool {
 // A batch may do neither, if it first loads other keys. If w is late, it passes a turn that nobody has.
 func (w *waiter) yieldTurn() bool {
 	r, k := w.request, w.state
-	if r.isLate && !r.IsLocal() { // the other's lookup could take longer than r has left
-		return false
-	}
-	if r.isLate && k.turn == nil {
+	if r.isLate && k.turn == nil && r.looksUpAtOnce() {
 		k.passTurn(r.signature)
 	}
 	next := k.turn
-	return next != nil && next != r && next.signature == r.signature && !next.source.isMany() && !next.isLoading()
+	if next == nil || next == r || next.signature != r.signature || next.source.isMany() || next.isLoading() {
+		return false
+	}
+	return !r.isLate || next.looksUpAtOnce() // or that lookup could take longer than r has left
 }
+
+// looksUpAtOnce reports whether the lookups of r wait for no other node.
+func (r *request) looksUpAtOnce() bool { return r.IsLocal() && !r.Guarantee().Bounded }
