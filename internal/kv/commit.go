@@ -20,8 +20,8 @@ import (
 const cancelDelay = 5 * time.Second
 
 // AroundCommit calls write in a new scope, and sends the scope's invalidations however write ends. It takes the
-// application's context, and whether that belongs to a load function.
-func (eng *Engine) AroundCommit(ctx context.Context, isInLoad bool, write func(context.Context) error) (err error) {
+// application's context.
+func (eng *Engine) AroundCommit(ctx context.Context, write func(context.Context) error) (err error) {
 	eng.writes.begin() // before the check: either Close sees this write, or the write sees Close
 	defer eng.writes.end()
 	outer := scopeOf(ctx)
@@ -33,7 +33,7 @@ func (eng *Engine) AroundCommit(ctx context.Context, isInLoad bool, write func(c
 	scope := beginScope(outer)
 	ctx = context.WithValue(ctx, commitScopeKey{}, scope)
 	var cancel context.CancelFunc
-	if outer != nil || isInLoad { // the outer scope has the delay, and a load's callers rely on its timeout
+	if outer != nil || eng.IsNested(ctx) { // the outer scope has the delay, and a load's callers rely on its timeout
 		ctx, cancel = context.WithCancel(ctx)
 	} else {
 		ctx, cancel = eng.delayCancel(context.WithoutCancel(ctx), request)

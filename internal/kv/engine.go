@@ -29,7 +29,7 @@ type Engine struct {
 	LogLimiter logqueue.Limiter
 	Counters   CounterSet
 	Observer   Observer // must be set before the first call of Shared.Observe or InvalidateTags
-	// IsNested reports whether a call is made by a load function. It must be set before any GetOrLoad.
+	// IsNested reports whether a call is made by a load function. It must be set before any GetOrLoad or AroundCommit.
 	IsNested func(context.Context) bool
 
 	updates  updates

@@ -100,9 +100,10 @@ func (c *commitScope) end() []removal {
 // it does not wait, because the transaction may hold locks. An error can still cause a rollback.
 func (r removal) sendAndCollect(ctx context.Context) error {
 	isCollected := false
-	r.queuedAt = new(atomic.Pointer[time.Time])
-	if !r.engine.IsClosed() {
-		for c := scopeOf(ctx); c != nil; c = c.outer {
+	innermost := scopeOf(ctx)
+	if innermost != nil && !r.engine.IsClosed() {
+		r.queuedAt = new(atomic.Pointer[time.Time])
+		for c := innermost; c != nil; c = c.outer {
 			isAdded := c.collect(r)
 			isCollected = isCollected || isAdded
 		}

@@ -52,8 +52,8 @@ func (g *Group) scopeOf(ctx context.Context) *scope {
 	return s
 }
 
-// IsInLoad reports whether ctx belongs to a load function that is running.
-func (g *Group) IsInLoad(ctx context.Context) bool {
+// isInLoad reports whether ctx belongs to a load function that is running.
+func (g *Group) isInLoad(ctx context.Context) bool {
 	return g.scopes.all.Load() != 0 && g.scopeOf(ctx) != nil
 }
 
