@@ -69,7 +69,7 @@ func TestVerifyFindsMissingAndRepeatedWrites(t *testing.T) {
 		{"nothing", func(*demo, *Node) {}, ""},
 		{"missing", func(d *demo, _ *Node) { d.writes.Add(1) }, "✗ FALSE: 3 of 4 acknowledged writes"},
 		{"repeated", func(_ *demo, n *Node) {
-			_ = n.Set(Write{Key: keyOf(2), Value: valueOf(keyOf(2))}, new(time.Duration))
+			_ = n.Increment(keyOf(2), new(time.Duration))
 		}, "✗ FALSE: The cluster applied 4 writes"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -78,18 +78,18 @@ func TestVerifyFindsMissingAndRepeatedWrites(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer cache.Close()
-			entries, err := imdgo.OpenMap[string, string](cache, "demo")
+			counters, err := imdgo.OpenMap[string, int](cache, "counters")
 			if err != nil {
 				t.Fatal(err)
 			}
-			n := &Node{cache: cache, entries: entries}
+			n := &Node{cache: cache, counters: counters}
 			var out bytes.Buffer
 			d := &demo{out: &out, nodes: []*process{connect(t, n)}}
 			for range 3 {
 				d.write(d.nodes[0])
 			}
 			test.spoil(d, n)
-			d.verify(0)
+			d.verify()
 			if d.failed != (test.want != "") || !strings.Contains(out.String(), test.want) {
 				t.Errorf("want %q, got\n%s", test.want, &out)
 			}

@@ -2,7 +2,6 @@ package demo
 
 import (
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -82,17 +81,16 @@ func (d *demo) replicate() {
 	for i := range latency {
 		latency[i] = d.write(writer)
 	}
-	readLatency := d.verify(0)
+	readLatency := d.verify()
 	slices.Sort(latency[:])
 	fmt.Fprintf(d.out, "   The median write took %v, and the average read %v.\n",
 		roundDuration(latency[len(latency)/2]),
 		roundDuration(readLatency))
 }
 
-// write stores an entry under a new key, and returns the latency.
+// write increments a new counter, and returns the latency.
 func (d *demo) write(p *process) (latency time.Duration) {
-	key := keyOf(d.writes.Add(1))
-	d.call(p, "Set", Write{Key: key, Value: valueOf(key)}, &latency)
+	d.call(p, "Increment", keyOf(d.writes.Add(1)), &latency)
 	d.acked.Add(1)
 	return latency
 }
@@ -101,34 +99,29 @@ func keyOf(number int64) string { return fmt.Sprint("key ", number) }
 
 func valueOf(key string) string { return "value of " + key }
 
-// verify checks that every node holds every entry stored by write, and that each write was applied exactly
-// once. Every applied write increments the version by one, and so does each of the crashes between the first and the
-// last write. verify returns the average read latency.
-func (d *demo) verify(crashes int) (readLatency time.Duration) {
+// verify checks that every node holds every counter of write, and that none was incremented twice. It returns the
+// average read latency.
+func (d *demo) verify() (readLatency time.Duration) {
 	keys := make([]string, d.writes.Load())
 	for i := range keys {
 		keys[i] = keyOf(int64(i + 1))
 	}
 	d.waitReady()
-	minCorrect := len(keys)
-	first := imdgo.Version(math.MaxUint64)
-	last := imdgo.Version(0)
+	minFound := len(keys)
+	applied := 0
 	for _, p := range d.nodes {
-		var found ReadResult
-		d.call(p, "Read", keys, &found)
-		readLatency = found.GetLatency
-		correct := 0
-		for key, e := range found.Entries {
-			if e.Value == valueOf(key) {
-				correct++
-			}
-			first = min(first, e.Version)
-			last = max(last, e.Version)
+		var read ReadResult
+		d.call(p, "Read", keys, &read)
+		readLatency = read.GetLatency
+		found, sum := 0, 0
+		for _, count := range read.Counts {
+			found += min(count, 1)
+			sum += count
 		}
-		minCorrect = min(minCorrect, correct)
+		minFound = min(minFound, found)
+		applied = max(applied, sum)
 	}
-	d.check(minCorrect == len(keys), "%d of %d acknowledged writes are on all nodes.", minCorrect, len(keys))
-	applied := int(last-first+1) - crashes
+	d.check(minFound == len(keys), "%d of %d acknowledged writes are on all nodes.", minFound, len(keys))
 	d.check(applied == len(keys), "The cluster applied %d writes, each exactly once.", applied)
 	return readLatency
 }
@@ -178,13 +171,11 @@ func (d *demo) failOver() {
 		d.call(victim, "Ready", 0, new(int))
 		outage = time.Since(start)
 		time.Sleep(phase)
-		d.call(others[0], "AwaitGap", 0, new(int))
-		d.write(others[0]) // the crash must not come after the last write; see verify
 	})
 	stop.Store(true)
 	writers.Wait()
 	d.check(true, "%s restarted empty, and caught up within %v.", victim.name, roundDuration(outage))
-	d.verify(1)
+	d.verify()
 }
 
 // expire writes an entry with a TTL and waits until no node returns it.
@@ -193,9 +184,11 @@ func (d *demo) expire() {
 	fmt.Fprintln(d.out, "\n4. An entry with a TTL expires on all nodes.")
 	countHits := func() (n int) {
 		for _, p := range d.nodes {
-			var found ReadResult
-			d.call(p, "Read", []string{key}, &found)
-			n += len(found.Entries)
+			var found bool
+			d.call(p, "Has", key, &found)
+			if found {
+				n++
+			}
 		}
 		return n
 	}
