@@ -3,7 +3,6 @@ package integration
 import (
 	"context"
 	"errors"
-	"math"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -67,25 +66,32 @@ func TestOnlyTheOutermostScopeWaits(t *testing.T) {
 	})
 }
 
+// Only a rate is reported. So the writes continue until the repeats of the first ones are due.
 func TestInvalidationInAFailedNestedScopeCountsOnce(t *testing.T) {
-	runRows(t, func(t *testing.T, s *rowService) {
-		start := time.Now()
-		s.failWrite(func(ctx context.Context) error {
-			return s.cache.AroundCommit(ctx, func(ctx context.Context) error {
-				return errors.Join(s.rows.Invalidate(ctx, "a", "b"), s.rows.InvalidateAll(ctx),
-					s.cache.InvalidateTags(ctx, "row/k"))
-			})
-		})
-		time.Sleep(65 * time.Second)
-		total := 0.0
-		for _, series := range manage.Of(s.cache).History(start, time.Now(), time.Second) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cache := imdgotest.NewCluster(t, 1).Leader().Cache
+		rows := open[string, int](t, cache, "rows")
+		write := func(ctx context.Context) error {
+			return errors.Join(errRolledBack, rows.Invalidate(ctx, "a", "b"), rows.InvalidateAll(ctx),
+				cache.InvalidateTags(ctx, "row/k"))
+		}
+		nested := func(ctx context.Context) error { return cache.AroundCommit(ctx, write) }
+		for range 5 * 72 {
+			wantErr(t, cache.AroundCommit(ctx, nested), errRolledBack)
+			time.Sleep(200 * time.Millisecond)
+		}
+		rate := 0.0
+		for _, series := range manage.Of(cache).History(time.Now().Add(-10*time.Second), time.Now(), time.Second) {
 			for _, p := range series.Points {
 				if series.Stat == "invalidations" {
-					total += p.Mean
+					rate += p.Mean / float64(len(series.Points))
 				}
 			}
 		}
-		wantResults(t, result(math.Round(total)), "4")
+		if rate < 17 || rate > 23 {
+			t.Errorf("%.1f invalidations a second, want 20", rate)
+		}
 	})
 }
 
