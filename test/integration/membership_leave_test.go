@@ -116,7 +116,8 @@ func TestCloseStopsAllGoroutinesAndFailsPendingWrites(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := imdgotest.NewCluster(t, 3)
-		time.Sleep(time.Second) // an internal batch in flight would keep the write out of the log
+		// An internal batch in flight would keep the write out of the log. Those start on full seconds.
+		time.Sleep(1500 * time.Millisecond)
 		leader := c.Leader()
 		c.Isolate(leader.Name)
 		const size = 10_000 // larger than all other log entries together
