@@ -472,8 +472,9 @@ func TestClientsLeaveNothingBehind(t *testing.T) {
 			ok(t, openPartitioned[int](t, client, fmt.Sprint("unknown-map", i)).Invalidate(ctx, "k"))
 		}
 		goroutines, state := measure()
-		if goroutines > goroutinesBefore {
-			t.Errorf("%d goroutines, want at most %d", goroutines, goroutinesBefore)
+		const reused = 4 // a member keeps that many idle goroutines for its rounds of confirmation
+		if goroutines > goroutinesBefore+reused {
+			t.Errorf("%d goroutines, want at most %d", goroutines, goroutinesBefore+reused)
 		}
 		wantResults(t, state, stateBefore, result(countLoads()), "10")
 	})

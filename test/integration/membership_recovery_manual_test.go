@@ -373,7 +373,7 @@ func TestSplitBrainAfterAutomaticRecoveryMerges(t *testing.T) {
 		c.Isolate("n2")
 		ok(t, c.Node("n1").Cache.Set("k", "v")) // with the newer log, n1 is the one to recover
 		c.Isolate("n1")
-		time.Sleep(5 * time.Second)
+		time.Sleep(10 * time.Second) // until its last attempt to send that write to n2 has timed out
 		c.Heal()
 		c.Partition([]string{"n1", "n2"}, []string{"n3", "n4"})
 		awaitIsolation()
