@@ -44,15 +44,23 @@ func TestScopesHideTheirRowsAndInvalidateAtTheirEnd(t *testing.T) {
 	}
 }
 
-// Node a closes right after its commit, and b loads the old value more than a minute later.
+// Node a closes right after its commit at 10 s, and b loads the old value more than a minute later.
 func TestCloseExcusesNoCommitInAScope(t *testing.T) {
-	for inScope, want := range map[bool]string{false: "", true: "more than a minute"} {
+	for name, c := range map[string]struct {
+		scopeEnd int64 // in ms; 0 if there is no scope
+		want     string
+	}{
+		"without a scope": {0, ""},
+		"in a scope":      {10_100, "more than a minute"},
+		"after its scope": {9_950, ""},
+	} {
 		h := newChangeHistory(call.Lasting + call.Rows)
-		if inScope {
+		if c.scopeEnd != 0 {
 			h.commit.Call.Scope = t.Context()
+			h.call("a", 9_900, c.scopeEnd, call.Call{Kind: call.AroundCommit})
 		}
 		h.run.Faults.closes = []closing{{period{h.commit.From, h.commit.To}, "a"}}
 		h.call("b", 71_000, 71_000, call.Call{Kind: call.Load})
-		h.expect(t, "closed", want)
+		h.expect(t, name, c.want)
 	}
 }
