@@ -1,6 +1,7 @@
 package console
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -117,8 +118,15 @@ func TestEventsBlameOnlyTheSilentMember(t *testing.T) {
 		.filter(e => e.querySelector('code')?.innerText === 'member_unreachable')
 		.map(e => e.querySelector('b').innerText)`
 	p.waitFor(subjects + ".includes('n1')")
+	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+	defer cancel()
+	for e := range c.Node("n1").Cache.Cluster().Events(ctx, 0) {
+		if e.Name == "quorum_lost" { // by now, n1 could have blamed the others
+			break
+		}
+	}
 	c.Heal()
-	p.waitForText("n1 is reachable again", "n1 lost") // the events of n1 have arrived
+	p.waitForText("n1 is reachable again", "n1 lost the quorum") // the events of n1 have arrived
 	p.want(subjects + ".every(name => name === 'n1')")
 }
 
