@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+
+	"github.com/inelpandzic/imdgo/internal/guard"
 )
 
 // Suppose that a release renames the field UserID of a session, and keeps its schema version. It would then read each
@@ -143,6 +145,7 @@ func isRenamedZero(encoded []byte, missing []*field) bool {
 
 // isEncodedZero reports whether encoded is exactly what the type stores for its zero value.
 func (p *Plan) isEncodedZero(encoded []byte) bool {
+	defer guard.IgnorePanic() // a marshaler need not expect a zero value
 	zero, err := p.encodeValue(reflect.New(p.typ).Elem(), MaxBytes, false)
 	return err == nil && bytes.Equal(zero, encoded)
 }

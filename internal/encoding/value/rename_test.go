@@ -181,3 +181,29 @@ func TestMergeDropsTheZeroOfARenamedField(t *testing.T) {
 		}
 	}
 }
+
+// A nickname cannot marshal its zero value.
+type nickname struct{ text *string }
+
+func (n nickname) MarshalText() ([]byte, error) { return []byte(*n.text), nil }
+
+func (n *nickname) UnmarshalText(b []byte) error {
+	n.text = new(string(b))
+	return nil
+}
+
+func TestMergeSurvivesAMarshalerThatRejectsItsZero(t *testing.T) {
+	type session struct{ Nickname nickname }
+	plan := mustPlan[*session](t)
+	plan.RefuseRenames()
+	stored := encoded[any](t, map[string]any{"Title": ""})
+	b, err := plan.Merge(stored[1:], encoded(t, session{nickname{new("Ada")}})[1:])
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := value.JSON(value.Msgpack, b)
+	const want = `{"Nickname":"QWRh"}`
+	if string(got) != want || err != nil {
+		t.Errorf("got %s and the error %v, want %s", got, err, want)
+	}
+}
