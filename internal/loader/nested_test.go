@@ -30,6 +30,20 @@ func TestNestedCallHasTheDeadlineOfItsOuterCaller(t *testing.T) {
 	})
 }
 
+// Both queries hang on another node. The nested call of the patient caller would wait there for seconds.
+func TestLateCallerDoesNotLeaveItsLoadToAPatientOne(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		f.start(f.replicated(2, "outer"), 1, from(f.replicated(2, "inner"), returning(1, 4*time.Second)))
+		time.Sleep(slow)
+		outer := f.replicated(1, "outer")
+		load := from(f.replicated(1, "inner"), returning(2, ms))
+		patient := f.startWithin(10*time.Second, outer, 1, load)
+		time.Sleep(slow)
+		f.startWithin(time.Second, outer, 1, load).want(2)
+		patient.want(2)
+	})
+}
+
 func TestNestedCallReloadsAnEntryFromBeforeACrash(t *testing.T) {
 	run(t, 3, func(f *fixture) {
 		inner := f.open()[1]

@@ -10,6 +10,7 @@ import "slices"
 // of a retry moves no turn, or the loads would pile up.
 //
 // A late caller that has waited for another node also passes the turn, because it has only half of its time for a load.
+// But if any caller has far more time, the late one loads: the other's nested calls could wait for longer than it has.
 //
 // All functions in this file require Group.mu.
 
@@ -55,7 +56,8 @@ func (r *request) isMorePatientThan(other *request) bool {
 // A batch may do neither, if it first loads other keys. If w is late, it passes a turn that nobody has.
 func (w *waiter) yieldTurn() bool {
 	r, k := w.request, w.state
-	if r.isLate && k.turn == nil && r.looksUpAtOnce() {
+	hasMoreTime := func(other *waiter) bool { return other.request.hasMoreTimeThan(r.half()) }
+	if r.isLate && k.turn == nil && r.looksUpAtOnce() && !slices.ContainsFunc(k.waiters, hasMoreTime) {
 		k.passTurn(r.signature)
 	}
 	next := k.turn
