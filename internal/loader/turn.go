@@ -10,7 +10,7 @@ import "slices"
 // of a retry moves no turn, or the loads would pile up.
 //
 // A late caller that has waited for another node also passes the turn, because it has only half of its time for a load.
-// But if any caller has far more time, the late one loads: the other's nested calls could wait for longer than it has.
+// If that goes to a far more patient caller, both load: the other's nested calls could outwait the late one.
 //
 // All functions in this file require Group.mu.
 
@@ -56,9 +56,11 @@ func (r *request) isMorePatientThan(other *request) bool {
 // A batch may do neither, if it first loads other keys. If w is late, it passes a turn that nobody has.
 func (w *waiter) yieldTurn() bool {
 	r, k := w.request, w.state
-	hasMoreTime := func(other *waiter) bool { return other.request.hasMoreTimeThan(r.half()) }
-	if r.isLate && k.turn == nil && r.looksUpAtOnce() && !slices.ContainsFunc(k.waiters, hasMoreTime) {
+	if r.isLate && k.turn == nil && r.looksUpAtOnce() {
 		k.passTurn(r.signature)
+		if k.turn != nil && k.turn.hasMoreTimeThan(r.half()) {
+			return false
+		}
 	}
 	next := k.turn
 	if next == nil || next == r || next.signature != r.signature || next.source.isMany() || next.isLoading() {
