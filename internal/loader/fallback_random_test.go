@@ -22,6 +22,8 @@ const (
 	rowTTL  = 150 * time.Second
 	// maxQuery is the time of the slowest query.
 	maxQuery = 1500 * ms
+	// minStall is the time after which a load that reaches its deadline has failed.
+	minStall = 500 * ms
 	// maxFailover is the time after a crash in which an invalidation might return before the others have it.
 	maxFailover = 6 * time.Second
 )
@@ -84,7 +86,7 @@ type flakyDatabase struct {
 	mu        sync.Mutex
 	isDown    bool
 	revisions [numRows]int
-	failedAt  [numRows]time.Time // when a query for the row last returned an error that allows a fallback
+	failedAt  [numRows]time.Time // when a load of the row last failed in a way that allows a fallback
 	loaded    []loadedRow
 }
 
@@ -124,6 +126,14 @@ func (db *flakyDatabase) recordFailure(keys ...int) {
 	}
 }
 
+// recordStall records a failure if a load has run from start until its deadline, for long enough to allow a fallback.
+func (db *flakyDatabase) recordStall(ctx context.Context, start time.Time, keys ...int) {
+	deadline, hasDeadline := ctx.Deadline()
+	if hasDeadline && !time.Now().Before(deadline) && time.Since(start) >= minStall {
+		db.recordFailure(keys...)
+	}
+}
+
 func (db *flakyDatabase) lastFailure(key int) time.Time {
 	db.mu.Lock()
 	defer db.mu.Unlock()
@@ -136,9 +146,11 @@ func (db *flakyDatabase) loadMany(ctx context.Context, keys []int) (map[int]int,
 	revisions := db.revisions
 	isDown := db.isDown
 	db.mu.Unlock()
+	start := time.Now()
 	select {
 	case <-time.After(pick(db.random, quick, quick, slow, 400*ms, maxQuery)):
 	case <-ctx.Done():
+		db.recordStall(ctx, start, keys...)
 		return nil, ctx.Err()
 	}
 	if isDown {
@@ -174,8 +186,10 @@ func (db *flakyDatabase) load(ctx context.Context, key int) (int, error) {
 // pageFrom returns the load function of a page, which shows the row that it gets from m.
 func (db *flakyDatabase) pageFrom(m loadingMap) loadFunc {
 	return func(ctx context.Context, key int) (int, error) {
+		start := time.Now()
 		row, err := m.GetOrLoad(ctx, key, db.load)
 		if err != nil {
+			db.recordStall(ctx, start, key)
 			return 0, err
 		}
 		return db.newValue(db.describe(row).revision), nil
