@@ -249,7 +249,9 @@ func (st *state) invariants() error {
 	var used, pinned, entries int64
 	for _, s := range st.maps {
 		used += s.cost
-		entries += s.entries.Len()
+		if !command.IsInternal(s.name) {
+			entries += s.entries.Len()
+		}
 		if s.policy == nil {
 			pinned += s.cost
 		}
