@@ -10,7 +10,8 @@ import "slices"
 // of a retry moves no turn, or the loads would pile up.
 //
 // A late caller that has waited for another node also passes the turn, because it has only half of its time for a load.
-// If that goes to a far more patient caller, both load: the other's nested calls could outwait the late one.
+// If the turn goes to a caller with far more time, both load. That caller's nested calls would wait for other nodes
+// until after the late one's deadline.
 //
 // All functions in this file require Group.mu.
 
