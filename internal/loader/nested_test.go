@@ -44,6 +44,31 @@ func TestLateCallerDoesNotLeaveItsLoadToAPatientOne(t *testing.T) {
 	})
 }
 
+// The same, but the late caller is a batch, which is still loading another key when it becomes late.
+func TestBusyBatchDoesNotLeaveItsLoadToAPatientCaller(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		f.start(f.replicated(2, "outer"), 1, from(f.replicated(2, "inner"), returning(1, 4*time.Second)))
+		time.Sleep(slow)
+		outer := f.replicated(1, "outer")
+		load := from(f.replicated(1, "inner"), returning(2, ms))
+		patient := f.startWithin(time.Minute, outer, 1, load)
+		time.Sleep(slow)
+		ctx, cancel := context.WithTimeout(bg, time.Second)
+		defer cancel()
+		values, err := outer.GetOrLoadMany(ctx, []int{1, 2}, func(ctx context.Context, keys []int) (map[int]int, error) {
+			if keys[0] == 2 {
+				time.Sleep(600 * ms)
+				return map[int]int{2: 3}, nil
+			}
+			value, err := load(ctx, 1)
+			return map[int]int{1: value}, err
+		})
+		f.must(err)
+		f.equal("values", values, map[int]int{1: 2, 2: 3})
+		patient.want(2)
+	})
+}
+
 func TestNestedCallReloadsAnEntryFromBeforeACrash(t *testing.T) {
 	run(t, 3, func(f *fixture) {
 		inner := f.open()[1]

@@ -10,8 +10,8 @@ import "slices"
 // of a retry moves no turn, or the loads would pile up.
 //
 // A late caller that has waited for another node also passes the turn, because it has only half of its time for a load.
-// If the turn goes to a caller with far more time, both load. That caller's nested calls would wait for other nodes
-// until after the late one's deadline.
+// But it does not rely on a caller with far more time, whose nested calls would wait for other nodes until after its
+// deadline. It then passes the turn only as its own fetch starts, and both load.
 //
 // All functions in this file require Group.mu.
 
@@ -57,17 +57,20 @@ func (r *request) isMorePatientThan(other *request) bool {
 // A batch may do neither, if it first loads other keys. If w is late, it passes a turn that nobody has.
 func (w *waiter) yieldTurn() bool {
 	r, k := w.request, w.state
-	if r.isLate && k.turn == nil && r.looksUpAtOnce() {
+	hasMoreTime := func(other *waiter) bool { return other.request.hasMoreTimeThan(r.half()) }
+	if w.mayPassTurn() && !slices.ContainsFunc(k.waiters, hasMoreTime) {
 		k.passTurn(r.signature)
-		if k.turn != nil && k.turn.hasMoreTimeThan(r.half()) {
-			return false
-		}
 	}
 	next := k.turn
 	if next == nil || next == r || next.signature != r.signature || next.source.isMany() || next.isLoading() {
 		return false
 	}
 	return !r.isLate || next.looksUpAtOnce() // or that lookup could take longer than r has left
+}
+
+// mayPassTurn reports whether w is late for a key whose turn nobody has.
+func (w *waiter) mayPassTurn() bool {
+	return w.request.isLate && w.state.turn == nil && w.request.looksUpAtOnce()
 }
 
 // looksUpAtOnce reports whether the lookups of r wait for no other node.
