@@ -85,11 +85,11 @@ func (f *fetch) isCanceled() bool {
 	return f.ctx.Err() != nil || (!f.isBackground() && f.owner.checkTime() != nil)
 }
 
-// startWatching makes watch run once r is woken, or at half time. Until stopWatching, only watch uses the state of r.
+// startWatching makes watch run once r is woken, or is late. Until stopWatching, only watch uses the state of r.
 func (r *request) startWatching(f *fetch) {
 	r.group.mu.Lock()
 	defer r.group.mu.Unlock()
-	delay := time.Until(r.halfTime)
+	delay := time.Until(r.lateTime)
 	if len(r.woken) > 0 {
 		delay = 0
 	}

@@ -21,6 +21,8 @@ type scope struct {
 	caller  *timing // nil unless the function runs for a request
 	fetch   *fetch  // the innermost one that waits for the function, or nil
 
+	neededBy time.Time // that of caller when the fetch was created
+
 	// isPartitioned is true if the function loads for a partitioned map, or for a call that has skipped the cache
 	// because of one. It is set when the scope is created. The calls within it skip the cache too; see skipsCacheIn.
 	isPartitioned bool
@@ -36,6 +38,7 @@ func (s *scope) inner(mapName string, isPartitioned bool) *scope {
 		inner.depth += s.depth
 		inner.caller = s.caller
 		inner.fetch = s.fetch
+		inner.neededBy = s.neededBy
 	}
 	return inner
 }

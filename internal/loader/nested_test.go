@@ -30,43 +30,45 @@ func TestNestedCallHasTheDeadlineOfItsOuterCaller(t *testing.T) {
 	})
 }
 
-// Both queries hang on another node. The nested call of the patient caller would wait there for seconds.
-func TestLateCallerDoesNotLeaveItsLoadToAPatientOne(t *testing.T) {
-	run(t, 3, func(f *fixture) {
-		f.start(f.replicated(2, "outer"), 1, from(f.replicated(2, "inner"), returning(1, 4*time.Second)))
-		time.Sleep(slow)
-		outer := f.replicated(1, "outer")
-		load := from(f.replicated(1, "inner"), returning(2, ms))
-		patient := f.startWithin(10*time.Second, outer, 1, load)
-		time.Sleep(slow)
-		f.startWithin(time.Second, outer, 1, load).want(2)
-		patient.want(2)
-	})
+// Three nested loads hang on another node. One caller has a second, and the nested calls of a more patient one must not
+// use that up. The batch is still loading another key when it becomes late.
+func TestPatientCallerDoesNotMakeALateOneTimeOut(t *testing.T) {
+	for _, patience := range []time.Duration{1800 * ms, 2 * time.Second, time.Minute} {
+		for _, keys := range [][]int{{1}, {1, 2}} {
+			t.Run(fmt.Sprint(patience, keys), func(t *testing.T) {
+				run(t, 3, func(f *fixture) { testLateBesidePatient(f, patience, keys) })
+			})
+		}
+	}
 }
 
-// The same, but the late caller is a batch, which is still loading another key when it becomes late.
-func TestBusyBatchDoesNotLeaveItsLoadToAPatientCaller(t *testing.T) {
-	run(t, 3, func(f *fixture) {
-		f.start(f.replicated(2, "outer"), 1, from(f.replicated(2, "inner"), returning(1, 4*time.Second)))
-		time.Sleep(slow)
-		outer := f.replicated(1, "outer")
-		load := from(f.replicated(1, "inner"), returning(2, ms))
-		patient := f.startWithin(time.Minute, outer, 1, load)
-		time.Sleep(slow)
-		ctx, cancel := context.WithTimeout(bg, time.Second)
-		defer cancel()
-		values, err := outer.GetOrLoadMany(ctx, []int{1, 2}, func(ctx context.Context, keys []int) (map[int]int, error) {
-			if keys[0] == 2 {
-				time.Sleep(600 * ms)
-				return map[int]int{2: 3}, nil
-			}
-			value, err := load(ctx, 1)
-			return map[int]int{1: value}, err
-		})
-		f.must(err)
-		f.equal("values", values, map[int]int{1: 2, 2: 3})
-		patient.want(2)
+func testLateBesidePatient(f *fixture, patience time.Duration, keys []int) {
+	nest := func(node int, load loadFunc) loadFunc {
+		return from(f.replicated(node, "middle"), from(f.replicated(node, "inner"), load))
+	}
+	f.start(f.replicated(2, "outer"), 1, nest(2, returning(1, 4*time.Second)))
+	time.Sleep(slow)
+	outer := f.replicated(1, "outer")
+	load := nest(1, returning(2, ms))
+	patient := f.startWithin(patience, outer, 1, load)
+	time.Sleep(slow)
+	defer patient.want(2)
+	if len(keys) == 1 {
+		f.startWithin(time.Second, outer, 1, load).want(2)
+		return
+	}
+	ctx, cancel := context.WithTimeout(bg, time.Second)
+	defer cancel()
+	values, err := outer.GetOrLoadMany(ctx, keys, func(ctx context.Context, keys []int) (map[int]int, error) {
+		if keys[0] == 2 {
+			time.Sleep(600 * ms)
+			return map[int]int{2: 3}, nil
+		}
+		value, err := load(ctx, 1)
+		return map[int]int{1: value}, err
 	})
+	f.must(err)
+	f.equal("values", values, map[int]int{1: 2, 2: 3})
 }
 
 func TestNestedCallReloadsAnEntryFromBeforeACrash(t *testing.T) {

@@ -1,6 +1,9 @@
 package loader
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // Suppose that a report takes 12 s. One caller would wait for it, but ten others arrive every second, and leave after a
 // second. If any of them could load next, each load would be canceled, and the patient caller would starve.
@@ -10,8 +13,9 @@ import "slices"
 // of a retry moves no turn, or the loads would pile up.
 //
 // A late caller that has waited for another node also passes the turn, because it has only half of its time for a load.
-// But it does not rely on a caller with far more time, whose nested calls would wait for other nodes until after its
-// deadline. It then passes the turn only as its own fetch starts, and both load.
+// The nested calls of that load become late as soon as its own would. But it does not rely on a caller with far more
+// time, whose nested calls are more patient in other ways too. It then passes the turn only as its own fetch starts,
+// and both load.
 //
 // All functions in this file require Group.mu.
 
@@ -60,6 +64,9 @@ func (w *waiter) yieldTurn() bool {
 	hasMoreTime := func(other *waiter) bool { return other.request.hasMoreTimeThan(r.half()) }
 	if w.mayPassTurn() && !slices.ContainsFunc(k.waiters, hasMoreTime) {
 		k.passTurn(r.signature)
+		if k.turn != nil && k.turn != r {
+			k.turn.neededBy = r.earliestDeadline(time.Now())
+		}
 	}
 	next := k.turn
 	if next == nil || next == r || next.signature != r.signature || next.source.isMany() || next.isLoading() {
