@@ -71,6 +71,24 @@ func testLateBesidePatient(f *fixture, patience time.Duration, keys []int) {
 	f.equal("values", values, map[int]int{1: 2, 2: 3})
 }
 
+// The patient caller's nested call gets its turn from a third caller, which has more time than the late one.
+func TestNestedCallIsPacedByTheEarliestDeadline(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		hanging := from(f.replicated(2, "inner"), returning(1, 4*time.Second))
+		f.start(f.replicated(2, "outer"), 1, from(f.replicated(2, "middle"), hanging))
+		time.Sleep(slow)
+		outer := f.replicated(1, "outer")
+		middle := f.replicated(1, "middle")
+		load := from(f.replicated(1, "inner"), returning(2, ms))
+		patient := f.startWithin(1800*ms, outer, 1, from(middle, load))
+		time.Sleep(slow)
+		late := f.startWithin(time.Second, outer, 1, from(middle, load))
+		f.startWithin(1400*ms, middle, 1, load).want(2)
+		late.want(2)
+		patient.want(2)
+	})
+}
+
 func TestNestedCallReloadsAnEntryFromBeforeACrash(t *testing.T) {
 	run(t, 3, func(f *fixture) {
 		inner := f.open()[1]

@@ -1,9 +1,6 @@
 package loader
 
-import (
-	"slices"
-	"time"
-)
+import "slices"
 
 // Suppose that a report takes 12 s. One caller would wait for it, but ten others arrive every second, and leave after a
 // second. If any of them could load next, each load would be canceled, and the patient caller would starve.
@@ -64,8 +61,8 @@ func (w *waiter) yieldTurn() bool {
 	hasMoreTime := func(other *waiter) bool { return other.request.hasMoreTimeThan(r.half()) }
 	if w.mayPassTurn() && !slices.ContainsFunc(k.waiters, hasMoreTime) {
 		k.passTurn(r.signature)
-		if k.turn != nil && k.turn != r {
-			k.turn.neededBy = r.earliestDeadline(time.Now())
+		if k.turn != nil {
+			k.turn.loadFor(&r.timing)
 		}
 	}
 	next := k.turn
