@@ -427,10 +427,12 @@ func TestClientServesNothingElse(t *testing.T) {
 }
 
 // countGoroutines counts the stacks in a dump. runtime.NumGoroutine may include goroutines that have just exited.
-func countGoroutines(t *testing.T) int {
+// Idle goroutines are those that wait for reuse.
+func countGoroutines(t *testing.T) (busy, idle int) {
 	var stacks strings.Builder
 	ok(t, pprof.Lookup("goroutine").WriteTo(&stacks, 2))
-	return strings.Count("\n"+stacks.String(), "\ngoroutine ")
+	idle = strings.Count(stacks.String(), "panics.(*Group).nextJob(")
+	return strings.Count("\n"+stacks.String(), "\ngoroutine ") - idle, idle
 }
 
 // This test is not parallel, because it measures the whole process.
@@ -453,28 +455,31 @@ func TestClientsLeaveNothingBehind(t *testing.T) {
 			}
 			return loads
 		}
-		measure := func() (goroutines int, state string) {
+		measure := func() (busy, idle int, state string) {
 			time.Sleep(70 * time.Second) // a lost member would have caused reloads by now
 			synctest.Wait()
-			goroutines = countGoroutines(t)
+			busy, idle = countGoroutines(t)
 			for _, n := range c.Nodes() {
 				cluster := n.Cache.Cluster()
 				state += fmt.Sprintln(len(cluster.Members()), len(cluster.Maps()), cluster.Problems(),
 					strings.Count(fmt.Sprint(cluster.Metrics()), "unknown-map"))
 			}
-			return goroutines, state
+			return busy, idle, state
 		}
 		countLoads()
-		goroutinesBefore, stateBefore := measure()
+		busyBefore, idleBefore, stateBefore := measure()
 		for i := range 1000 {
 			client := newClient(t, c)
 			ok(t, open[int, int](t, client, "m").Invalidate(ctx, i%10))
 			ok(t, openPartitioned[int](t, client, fmt.Sprint("unknown-map", i)).Invalidate(ctx, "k"))
 		}
-		goroutines, state := measure()
-		const reused = 4 // a member keeps that many idle goroutines for its rounds of confirmation
-		if goroutines > goroutinesBefore+reused {
-			t.Errorf("%d goroutines, want at most %d", goroutines, goroutinesBefore+reused)
+		busy, idle, state := measure()
+		if busy > busyBefore {
+			t.Errorf("%d busy goroutines, want at most %d", busy, busyBefore)
+		}
+		const reused = 3 * 4 // each member keeps up to four for a kind of work that only the clients have caused
+		if idle > idleBefore+reused {
+			t.Errorf("%d idle goroutines, want at most %d", idle, idleBefore+reused)
 		}
 		wantResults(t, state, stateBefore, result(countLoads()), "10")
 	})

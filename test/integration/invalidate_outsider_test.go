@@ -315,7 +315,7 @@ func TestOutsiderIsBlamedInsteadOfItsWitness(t *testing.T) {
 	})
 }
 
-// The old side of a switch has data directories, so it keeps its leader. Neither side gets the other's invalidations.
+// The old side of a switch has data directories, so it stays a cluster. Neither side gets the other's invalidations.
 func TestOutsidersOfSwitch(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
