@@ -10,9 +10,10 @@ import "slices"
 // of a retry moves no turn, or the loads would pile up.
 //
 // A late caller that has waited for another node also passes the turn, because it has only half of its time for a load.
-// The nested calls of that load become late as soon as its own would. But it does not rely on a caller with far more
-// time, whose nested calls are more patient in other ways too. It then passes the turn only as its own fetch starts,
-// and both load.
+// Nested calls in the other caller's load then become late in time for it; see timing.neededBy.
+//
+// But their waits for the cluster still depend on the other caller's time. So if that is over twice as long, the late
+// caller does not yield. It passes the turn only as its own fetch starts, and both load.
 //
 // All functions in this file require Group.mu.
 
