@@ -89,6 +89,27 @@ func TestNestedCallIsPacedByTheEarliestDeadline(t *testing.T) {
 	})
 }
 
+// The same, but the inner call starts only after the earliest deadline. The third caller is still waiting then.
+func TestNestedCallIsPacedAfterTheEarliestDeadline(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		hanging := from(f.replicated(2, "inner"), returning(1, 4*time.Second))
+		f.start(f.replicated(2, "outer"), 1, from(f.replicated(2, "middle"), hanging))
+		time.Sleep(slow)
+		outer := f.replicated(1, "outer")
+		middle := f.replicated(1, "middle")
+		inner := from(f.replicated(1, "inner"), returning(2, ms))
+		load := func(ctx context.Context, key int) (int, error) {
+			time.Sleep(400 * ms)
+			return inner(ctx, key)
+		}
+		patient := f.startWithin(2*time.Second, outer, 1, from(middle, load))
+		time.Sleep(slow)
+		f.startWithin(time.Second, outer, 1, from(middle, load))
+		f.startWithin(1400*ms, middle, 1, load).want(2)
+		patient.want(2)
+	})
+}
+
 func TestNestedCallReloadsAnEntryFromBeforeACrash(t *testing.T) {
 	run(t, 3, func(f *fixture) {
 		inner := f.open()[1]
