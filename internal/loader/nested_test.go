@@ -3,6 +3,7 @@ package loader_test
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -107,6 +108,32 @@ func TestNestedCallIsPacedAfterTheEarliestDeadline(t *testing.T) {
 		f.startWithin(time.Second, outer, 1, from(middle, load))
 		f.startWithin(1400*ms, middle, 1, load).want(2)
 		patient.want(2)
+	})
+}
+
+// Once the late caller has timed out, each call of the cycle retries at once, and no time passes between them.
+func TestLateCycleBacksOff(t *testing.T) {
+	run(t, 3, func(f *fixture) {
+		m := f.warm(quick)[1]
+		f.start(f.replicated(2, "outer"), 1, returning(1, 4*time.Second))
+		time.Sleep(slow)
+		var calls atomic.Int64
+		var cycle loadFunc
+		cycle = func(ctx context.Context, key int) (int, error) {
+			if calls.Add(1) > 100 {
+				return 0, errDown
+			}
+			return m.GetOrLoad(ctx, 1-key, cycle)
+		}
+		load := func(ctx context.Context, _ int) (int, error) {
+			time.Sleep(700 * ms)
+			return m.GetOrLoad(ctx, 0, cycle)
+		}
+		outer := f.replicated(1, "outer")
+		patient := f.startWithin(2*time.Second, outer, 1, load)
+		time.Sleep(slow)
+		f.startWithin(time.Second, outer, 1, load)
+		patient.wantErr(imdgo.ErrTimeout)
 	})
 }
 
