@@ -143,6 +143,7 @@ func (f *fetch) finishLoad() {
 	}
 	isStarted := f.Engine.Reuse(f.store)
 	if !isStarted { // the cache is closed, so it only cleans up
+		f.owner.cancelLoad() // or store would wait for the loads of other nodes
 		f.store()
 	}
 }
