@@ -164,7 +164,8 @@
 // A deploy reloads the keys in use once for the whole service, whereas otter refills each instance. But a fix takes
 // effect later: imdgo serves the old release's values on all instances until a minute after the rollout, and otter only
 // on those that it has yet to replace. So imdgo has more wrong reads in a deploy. A canary starts with the others'
-// correct values, and has fewer, but its rollback reloads the whole service.
+// correct values, and has fewer, although their number varies severalfold between runs. Its rollback reloads the whole
+// service.
 //
 // Any instance may have died between a commit and its Invalidate, so imdgo reloads the keys in use of the whole
 // service, spread over a minute. otter loses only the entries of the instance that stopped, and its other instances
