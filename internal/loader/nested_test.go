@@ -72,43 +72,35 @@ func testLateBesidePatient(f *fixture, patience time.Duration, keys []int) {
 	f.equal("values", values, map[int]int{1: 2, 2: 3})
 }
 
-// The patient caller's nested call gets its turn from a third caller, which has more time than the late one.
+// The patient caller's nested call gets its turn from a third caller, which has more time than the late one. After
+// 400 ms of work, the inner call starts when the late caller has timed out, and the third is still waiting.
 func TestNestedCallIsPacedByTheEarliestDeadline(t *testing.T) {
-	run(t, 3, func(f *fixture) {
-		hanging := from(f.replicated(2, "inner"), returning(1, 4*time.Second))
-		f.start(f.replicated(2, "outer"), 1, from(f.replicated(2, "middle"), hanging))
-		time.Sleep(slow)
-		outer := f.replicated(1, "outer")
-		middle := f.replicated(1, "middle")
-		load := from(f.replicated(1, "inner"), returning(2, ms))
-		patient := f.startWithin(1800*ms, outer, 1, from(middle, load))
-		time.Sleep(slow)
-		late := f.startWithin(time.Second, outer, 1, from(middle, load))
-		f.startWithin(1400*ms, middle, 1, load).want(2)
-		late.want(2)
-		patient.want(2)
-	})
+	for _, test := range []struct{ patience, work time.Duration }{{1800 * ms, 0}, {2 * time.Second, 400 * ms}} {
+		t.Run(fmt.Sprint(test.work), func(t *testing.T) {
+			run(t, 3, func(f *fixture) { testThreeDeadlines(f, test.patience, test.work) })
+		})
+	}
 }
 
-// The same, but the inner call starts only after the earliest deadline. The third caller is still waiting then.
-func TestNestedCallIsPacedAfterTheEarliestDeadline(t *testing.T) {
-	run(t, 3, func(f *fixture) {
-		hanging := from(f.replicated(2, "inner"), returning(1, 4*time.Second))
-		f.start(f.replicated(2, "outer"), 1, from(f.replicated(2, "middle"), hanging))
-		time.Sleep(slow)
-		outer := f.replicated(1, "outer")
-		middle := f.replicated(1, "middle")
-		inner := from(f.replicated(1, "inner"), returning(2, ms))
-		load := func(ctx context.Context, key int) (int, error) {
-			time.Sleep(400 * ms)
-			return inner(ctx, key)
-		}
-		patient := f.startWithin(2*time.Second, outer, 1, from(middle, load))
-		time.Sleep(slow)
-		f.startWithin(time.Second, outer, 1, from(middle, load))
-		f.startWithin(1400*ms, middle, 1, load).want(2)
-		patient.want(2)
-	})
+func testThreeDeadlines(f *fixture, patience, work time.Duration) {
+	hanging := from(f.replicated(2, "inner"), returning(1, 4*time.Second))
+	f.start(f.replicated(2, "outer"), 1, from(f.replicated(2, "middle"), hanging))
+	time.Sleep(slow)
+	outer := f.replicated(1, "outer")
+	middle := f.replicated(1, "middle")
+	inner := from(f.replicated(1, "inner"), returning(2, ms))
+	load := func(ctx context.Context, key int) (int, error) {
+		time.Sleep(work)
+		return inner(ctx, key)
+	}
+	patient := f.startWithin(patience, outer, 1, from(middle, load))
+	time.Sleep(slow)
+	late := f.startWithin(time.Second, outer, 1, from(middle, load))
+	f.startWithin(1400*ms, middle, 1, load).want(2)
+	if work == 0 {
+		late.want(2)
+	}
+	patient.want(2)
 }
 
 // Once the late caller has timed out, each call of the cycle retries at once, and no time passes between them.
