@@ -292,7 +292,9 @@ func (pr *peer) shouldRedial(err error) bool {
 	if pr.conn == nil && errors.Is(err, transport.ErrRefused) {
 		pr.refused = true
 	}
-	pr.connecting = pr.conn == nil && len(pr.outstanding) > 0 && pr.pool.ctx.Err() == nil
+	// The dialing side replaces a broken connection. While dialLoop runs, removeConn leaves that to it.
+	mustReconnect := err == nil && pr.pool.isDialer(pr.addr)
+	pr.connecting = pr.conn == nil && (mustReconnect || len(pr.outstanding) > 0) && pr.pool.ctx.Err() == nil
 	return pr.connecting
 }
 
