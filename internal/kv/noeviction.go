@@ -26,11 +26,10 @@ func (eng *Engine) mayHaveTaggedSessions() bool {
 	if eng.hasTaggedSessions.Load() {
 		return true
 	}
-	registrations := eng.node.MetadataState().Registry.Registrations()
-	if len(registrations) == 0 && !eng.node.IsServing() { // it has yet to learn the maps of its cluster
+	if !eng.node.IsServing() { // until it has caught up, its registry can lack any map of its cluster
 		return true
 	}
-	for id, r := range registrations {
+	for id, r := range eng.node.MetadataState().Registry.Registrations() {
 		_, isUntagged := eng.untaggedMaps.Load(id.Name)
 		if hasNoEviction(r) && !isUntagged {
 			return true
