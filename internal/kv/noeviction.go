@@ -35,7 +35,7 @@ func (eng *Engine) mayHaveTaggedSessions() bool {
 			return true
 		}
 	}
-	return false
+	return !eng.node.IsServing() // a rejoin may have emptied the registry meanwhile
 }
 
 func hasNoEviction(r fsm.Registration) bool {

@@ -30,7 +30,10 @@ const (
 	keyOverhead    = 40
 )
 
-var errTooManyRepeats = errors.New("too many database writes have failed in the last minute")
+var (
+	errTooManyRepeats = errors.New("too many database writes have failed in the last minute")
+	errMapsUnknown    = errors.New("this instance has not joined its cluster, which may have sessions with those tags")
+)
 
 // RetainedSize estimates the memory of an encoded key that a scope has collected.
 func RetainedSize(key string) int { return keyOverhead + len(key) }
@@ -114,6 +117,8 @@ func (eng *Engine) sendRepeats() {
 			if err := sendTogether(noWait, []removal{r.removal}); err != nil {
 				eng.warnNotRepeated(err)
 			}
+		} else if r.m == nil && !eng.node.IsServing() {
+			eng.warnNotRepeated(errMapsUnknown)
 		}
 		hasMore = eng.repeats.dropFirst()
 	}
