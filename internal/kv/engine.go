@@ -100,7 +100,7 @@ func (eng *Engine) attach(n *node.Node, log hclog.Logger) {
 		Node:       n,
 		Cluster:    remover{n, &eng.Counters},
 		Memory:     pendingMemory{n},
-		KeepsTags:  eng.mayHaveTaggedSessions,
+		KeepsTags:  func() bool { return eng.findTaggedSessions() != noSessions },
 		Goroutines: &eng.goroutines,
 		Closing:    eng.closing,
 		Timeout:    eng.Config.Timeout,

@@ -20,22 +20,52 @@ func (eng *Engine) noteNoEvictionMap(name string, hasTags bool) {
 // HasNoEvictionMap reports whether this process has opened a map with the policy NoEviction.
 func (eng *Engine) HasNoEvictionMap() bool { return eng.hasNoEvictionMap.Load() }
 
-// mayHaveTaggedSessions reports whether a map without eviction may hold tagged entries. The registry does not record
-// tags, so a map counts unless this process has opened it without them.
-func (eng *Engine) mayHaveTaggedSessions() bool {
+// A finding is the result of a search for entries that nothing can reload.
+type finding int
+
+const (
+	noSessions      finding = iota
+	sessionsExist           // or at least a map that may hold them
+	sessionsUnknown         // the registry may lack such a map
+)
+
+// findTaggedSessions looks for a map without eviction that may hold tagged entries. The registry does not record tags,
+// so a map counts unless this process has opened it without them.
+func (eng *Engine) findTaggedSessions() finding {
 	if eng.hasTaggedSessions.Load() {
-		return true
+		return sessionsExist
 	}
-	if !eng.node.IsServing() { // until it has caught up, its registry can lack any map of its cluster
-		return true
-	}
-	for id, r := range eng.node.MetadataState().Registry.Registrations() {
-		_, isUntagged := eng.untaggedMaps.Load(id.Name)
-		if hasNoEviction(r) && !isUntagged {
-			return true
+	return eng.searchRegistry(func() bool {
+		for id, r := range eng.node.MetadataState().Registry.Registrations() {
+			_, isUntagged := eng.untaggedMaps.Load(id.Name)
+			if hasNoEviction(r) && !isUntagged {
+				return true
+			}
 		}
+		return false
+	})
+}
+
+// findSessions tells whether any process has opened m without eviction.
+func (m *Map) findSessions() finding {
+	if m.noEviction {
+		return sessionsExist
 	}
-	return !eng.node.IsServing() // a rejoin may have emptied the registry meanwhile
+	return m.Engine.searchRegistry(func() bool { return hasNoEviction(m.registration()) })
+}
+
+// searchRegistry trusts a negative result of search only if the node was caught up all along. The registry lacks maps
+// while the node joins, replays its log, or has dropped its state for a snapshot.
+func (eng *Engine) searchRegistry(search func() bool) finding {
+	resets := eng.node.Reads.Resets()
+	wasCaughtUp := eng.node.IsCaughtUp()
+	if search() {
+		return sessionsExist
+	}
+	if !wasCaughtUp || eng.node.Reads.Resets() != resets {
+		return sessionsUnknown
+	}
+	return noSessions
 }
 
 func hasNoEviction(r fsm.Registration) bool {

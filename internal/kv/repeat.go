@@ -22,6 +22,8 @@ const (
 	// sameFailure is the time within which nested scopes share a repeat. An error that passes through three scopes
 	// would otherwise take three times the room.
 	sameFailure = 5 * time.Second
+	// catchUpInterval is how often a repeat that is due looks whether the node has caught up.
+	catchUpInterval = 100 * time.Millisecond
 	// maxRepeatBytes limits the memory of the waiting repeats, because all writes fail while the database is down. It
 	// suffices for about 50,000 calls with one short key each. See queueRepeats for larger writes.
 	maxRepeatBytes = 12 << 20
@@ -32,7 +34,7 @@ const (
 
 var (
 	errTooManyRepeats = errors.New("too many database writes have failed in the last minute")
-	errMapsUnknown    = errors.New("this instance has not joined its cluster, which may have sessions with those tags")
+	errMapsUnknown    = errors.New("this instance stopped before it had caught up with its cluster")
 )
 
 // RetainedSize estimates the memory of an encoded key that a scope has collected.
@@ -47,14 +49,15 @@ type repeat struct {
 
 func (r removal) size() int { return repeatOverhead + r.keyBytes }
 
-// mayRepeat reports whether r spares the entries that were stored later, and that nothing can reload.
-func (r removal) mayRepeat() bool {
-	if r.m == nil {
-		return !r.engine.mayHaveTaggedSessions()
+// findSessions tells whether a repeat of r could remove entries that were stored later, and that nothing can reload.
+func (r removal) findSessions() finding {
+	switch {
+	case r.m == nil:
+		return r.engine.findTaggedSessions()
+	case r.m.Shared.observed.Load(): // this instance loads the entries
+		return noSessions
 	}
-	mayBeOnlyCopy := r.m.noEviction || hasNoEviction(r.m.registration())
-	hasLoaded := r.m.Shared.observed.Load()
-	return !mayBeOnlyCopy || hasLoaded
+	return r.m.findSessions()
 }
 
 // A repeatQueue holds repeats in the order of their due times. One goroutine serves it while it is not empty.
@@ -113,14 +116,27 @@ func (eng *Engine) sendRepeats() {
 	for hasMore := true; hasMore; {
 		r := eng.repeats.first()
 		wait.Sleep(eng.writes.closing, time.Until(r.due))
-		if r.mayRepeat() { // only now, because any instance may have opened such a map meanwhile
-			if err := sendTogether(noWait, []removal{r.removal}); err != nil {
-				eng.warnNotRepeated(err)
-			}
-		} else if r.m == nil && !eng.node.IsServing() {
-			eng.warnNotRepeated(errMapsUnknown)
+		if err := eng.sendRepeat(r.removal); err != nil {
+			eng.warnNotRepeated(err)
 		}
 		hasMore = eng.repeats.dropFirst()
+	}
+}
+
+// sendRepeat sends r, unless it could remove a session. It checks that only now, because any instance may have opened
+// such a map meanwhile. If the node must first catch up, it waits for as long as a pending invalidation would.
+func (eng *Engine) sendRepeat(r removal) error {
+	for {
+		switch r.findSessions() {
+		case noSessions:
+			return sendTogether(noWait, []removal{r})
+		case sessionsExist:
+			return nil
+		}
+		if eng.Err() != nil || eng.invalidations.IsClosed() {
+			return errMapsUnknown
+		}
+		wait.Sleep(eng.closing, catchUpInterval)
 	}
 }
 

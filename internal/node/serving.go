@@ -44,6 +44,13 @@ func (s *servingState) suspend() {
 // IsServing reports whether eventual lookups of replicated maps may return local entries.
 func (n *Node) IsServing() bool { return n.serving.active.Load() }
 
+// IsCaughtUp reports whether the node serves, and its replica has caught up since it was last reset. A node that is cut
+// off stays caught up. IsCaughtUp takes no lock.
+func (n *Node) IsCaughtUp() bool {
+	m := n.member.Load()
+	return n.IsServing() && m != nil && m.HasEntries()
+}
+
 // StartServing makes [Node.IsServing] true, unless the node has taken another identity than p, or is closing.
 func (n *Node) StartServing(p command.Process) {
 	s := &n.serving

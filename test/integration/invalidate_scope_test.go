@@ -399,24 +399,6 @@ func TestRepeatsAreLimitedByTheirMemory(t *testing.T) {
 	})
 }
 
-func TestInstanceOutsideItsClusterReportsThatItRepeatsNoTags(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		s := &fixture{log: new(lockedBuffer)}
-		s.start(t)
-		s.Stop("n1")
-		s.Isolate("n1")
-		cache := s.Start("n1").Cache
-		wantErr(t, cache.AroundCommit(ctx, func(ctx context.Context) error {
-			return errors.Join(errRolledBack, cache.InvalidateTags(ctx, "ada"))
-		}), errRolledBack)
-		time.Sleep(61 * time.Second)
-		wantResults(t, result(s.log.count("invalidations_not_repeated")), "1")
-		s.Heal()
-		s.WaitReady()
-	})
-}
-
 // A client has no queue, so it must send the invalidations of a healthy map although those of another have timed out.
 func TestScopeOfAClientTimesOutOncePerMap(t *testing.T) {
 	runRows(t, func(t *testing.T, s *rowService) {

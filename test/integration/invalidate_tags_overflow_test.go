@@ -54,26 +54,3 @@ func TestOverflowOfTagsIgnoresUntaggedSessions(t *testing.T) {
 		s.Heal()
 	})
 }
-
-// The instance has not opened the sessions, and cannot know of them before it has joined.
-func TestOverflowOfTagsBeforeTheJoinSparesSessions(t *testing.T) {
-	testtier.Long(t)
-	t.Parallel()
-	forEachKind(t, "", func(t *testing.T, s *fixture) {
-		s.start(t, imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(4<<20)))
-		sessions := openOn[int](t, s, "n2", imdgo.Authoritative(), tagsFromKey)
-		ok(t, sessions.Set(ctx, "ada/token", 1))
-		s.Stop("n1")
-		s.Isolate("n1")
-		n := s.Start("n1")
-		time.Sleep(2 * time.Second)
-		var err error
-		for i := range 12 {
-			err = n.Cache.InvalidateTags(ctx, manyKeys(fmt.Sprint(i, "-"), 10_000)...)
-		}
-		wantErr(t, err, imdgo.ErrFull)
-		s.Heal()
-		imdgotest.Eventually(t, 30*time.Second, func() error { return wantNonePending(n) })
-		wantResults(t, readLatest(sessions, "ada/token"), "1")
-	})
-}

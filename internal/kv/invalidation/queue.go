@@ -263,6 +263,13 @@ func (q *Queue) Flush(ctx context.Context) error {
 	return q.flushErr
 }
 
+// IsClosed reports whether [Queue.Flush] has been called.
+func (q *Queue) IsClosed() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.closed
+}
+
 // close makes further invalidations fail, and returns a channel that is closed when no removal is pending.
 func (q *Queue) close() <-chan struct{} {
 	q.mu.Lock()
