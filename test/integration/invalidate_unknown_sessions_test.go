@@ -27,19 +27,23 @@ func runSmallCluster(t *testing.T, test func(*testing.T, *fixture), opts ...imdg
 }
 
 func restartCutOff(_ *testing.T, s *fixture, follower string) {
-	s.Stop(follower)
+	s.Kill(follower)
 	s.Isolate(follower)
 	s.Start(follower)
 	time.Sleep(2 * time.Second)
 }
 
+// writeBallast writes the given number of bytes to a map that holds up to 3 MB.
+func writeBallast(t *testing.T, s *fixture, bytes int) {
+	p := pageWriter{keys: 60, size: 50_000}
+	ok(t, p.write(open[string, []byte](t, s.Leader().Cache, "ballast", imdgo.LRU).Set, bytes))
+}
+
 // cutOffDuringSnapshot isolates the follower once it has dropped its state to make room for a snapshot.
 func cutOffDuringSnapshot(t *testing.T, s *fixture, follower string) {
-	p := pageWriter{keys: 60, size: 50_000}
-	set := open[string, []byte](t, s.Leader().Cache, "ballast").Set
-	ok(t, p.write(set, 3<<20))
+	writeBallast(t, s, 3<<20)
 	s.Isolate(follower)
-	ok(t, p.write(set, 6<<20))
+	writeBallast(t, s, 6<<20)
 	time.Sleep(6 * time.Second) // the leader abandons the appends in flight
 	s.Heal()
 	s.Net().LimitBandwidth(follower, 0, 1<<20)
@@ -76,6 +80,8 @@ func TestOverflowOfTagsSparesUnknownSessions(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			runSmallCluster(t, func(t *testing.T, s *fixture) {
+				writeBallast(t, s, 6<<20) // a snapshot on disk then has a registry without the sessions
+				time.Sleep(time.Minute)
 				sessions := open[string, int](t, s.Leader().Cache, "sessions", imdgo.Authoritative(), tagsFromKey)
 				ok(t, sessions.Set(ctx, "ada/token", 1))
 				follower := s.Followers()[0].Name
