@@ -90,7 +90,7 @@ func (eng *Engine) beginClose(ctx context.Context) (wasClosed bool, lost error) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, max(eng.Config.Timeout, minCloseTimeout))
 	defer cancel()
-	notRepeated := eng.repeats.await(ctx)
+	notRepeated := eng.awaitRepeats(ctx)
 	// Wait even if the node has found no cluster so far. It may be about to, and the entries there would stay stale.
 	lost = errors.Join(running, notRepeated, eng.invalidations.Flush(ctx))
 	wasClosed = eng.closed.Swap(true)

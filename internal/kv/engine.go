@@ -36,7 +36,9 @@ type Engine struct {
 	renewals renewals
 	decoding decodingMeter
 	writes   runningWrites
-	repeats  repeatQueue
+
+	repeats          repeatQueue
+	undecidedRepeats repeatQueue // those that are due, but wait for the node to catch up
 
 	hasNoEvictionMap  atomic.Bool
 	hasTaggedSessions atomic.Bool // it has opened a map with NoEviction and TagsFunc
@@ -100,7 +102,7 @@ func (eng *Engine) attach(n *node.Node, log hclog.Logger) {
 		Node:       n,
 		Cluster:    remover{n, &eng.Counters},
 		Memory:     pendingMemory{n},
-		KeepsTags:  func() bool { return eng.findTaggedSessions() != noSessions },
+		Sessions:   eng.findTaggedSessions,
 		Goroutines: &eng.goroutines,
 		Closing:    eng.closing,
 		Timeout:    eng.Config.Timeout,

@@ -3,6 +3,7 @@ package kv
 import (
 	"github.com/inelpandzic/imdgo/fsm"
 	"github.com/inelpandzic/imdgo/internal/encoding/command"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 )
 
 // This file tells whether there are entries that nothing can reload, such as sessions.
@@ -20,20 +21,11 @@ func (eng *Engine) noteNoEvictionMap(name string, hasTags bool) {
 // HasNoEvictionMap reports whether this process has opened a map with the policy NoEviction.
 func (eng *Engine) HasNoEvictionMap() bool { return eng.hasNoEvictionMap.Load() }
 
-// A finding is the result of a search for entries that nothing can reload.
-type finding int
-
-const (
-	noSessions      finding = iota
-	sessionsExist           // or at least a map that may hold them
-	sessionsUnknown         // the registry may lack such a map
-)
-
 // findTaggedSessions looks for a map without eviction that may hold tagged entries. The registry does not record tags,
 // so a map counts unless this process has opened it without them.
-func (eng *Engine) findTaggedSessions() finding {
+func (eng *Engine) findTaggedSessions() invalidation.Sessions {
 	if eng.hasTaggedSessions.Load() {
-		return sessionsExist
+		return invalidation.HasSessions
 	}
 	return eng.searchRegistry(func() bool {
 		for id, r := range eng.node.MetadataState().Registry.Registrations() {
@@ -47,25 +39,25 @@ func (eng *Engine) findTaggedSessions() finding {
 }
 
 // findSessions tells whether any process has opened m without eviction.
-func (m *Map) findSessions() finding {
+func (m *Map) findSessions() invalidation.Sessions {
 	if m.noEviction {
-		return sessionsExist
+		return invalidation.HasSessions
 	}
 	return m.Engine.searchRegistry(func() bool { return hasNoEviction(m.registration()) })
 }
 
 // searchRegistry trusts a negative result of search only if the node was caught up all along. The registry lacks maps
 // while the node joins, replays its log, or has dropped its state for a snapshot.
-func (eng *Engine) searchRegistry(search func() bool) finding {
+func (eng *Engine) searchRegistry(search func() bool) invalidation.Sessions {
 	resets := eng.node.Reads.Resets()
 	wasCaughtUp := eng.node.IsCaughtUp()
 	if search() {
-		return sessionsExist
+		return invalidation.HasSessions
 	}
 	if !wasCaughtUp || eng.node.Reads.Resets() != resets {
-		return sessionsUnknown
+		return invalidation.UnknownSessions
 	}
-	return noSessions
+	return invalidation.NoSessions
 }
 
 func hasNoEviction(r fsm.Registration) bool {

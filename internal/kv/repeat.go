@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/inelpandzic/imdgo/internal/errs"
+	"github.com/inelpandzic/imdgo/internal/kv/invalidation"
 	"github.com/inelpandzic/imdgo/internal/wait"
 )
 
@@ -24,7 +25,7 @@ const (
 	sameFailure = 5 * time.Second
 	// catchUpInterval is how often a repeat that is due looks whether the node has caught up.
 	catchUpInterval = 100 * time.Millisecond
-	// maxRepeatBytes limits the memory of the waiting repeats, because all writes fail while the database is down. It
+	// maxRepeatBytes limits the memory of a queue of repeats, because all writes fail while the database is down. It
 	// suffices for about 50,000 calls with one short key each. See queueRepeats for larger writes.
 	maxRepeatBytes = 12 << 20
 	// repeatOverhead and keyOverhead estimate the memory of a repeat and of a key, apart from the text of the key.
@@ -33,7 +34,7 @@ const (
 )
 
 var (
-	errTooManyRepeats = errors.New("too many database writes have failed in the last minute")
+	errTooManyRepeats = errors.New("too many repeats are waiting")
 	errMapsUnknown    = errors.New("this instance stopped before it had caught up with its cluster")
 )
 
@@ -50,12 +51,12 @@ type repeat struct {
 func (r removal) size() int { return repeatOverhead + r.keyBytes }
 
 // findSessions tells whether a repeat of r could remove entries that were stored later, and that nothing can reload.
-func (r removal) findSessions() finding {
+func (r removal) findSessions() invalidation.Sessions {
 	switch {
 	case r.m == nil:
 		return r.engine.findTaggedSessions()
 	case r.m.Shared.observed.Load(): // this instance loads the entries
-		return noSessions
+		return invalidation.NoSessions
 	}
 	return r.m.findSessions()
 }
@@ -94,7 +95,11 @@ func (eng *Engine) queueRepeat(r removal, bytes int) {
 	if eng.IsClient() || eng.IsClosed() { // neither works in the background
 		return
 	}
-	q := &eng.repeats
+	eng.pushRepeat(&eng.repeats, repeat{r, time.Now().Add(repeatDelay), bytes}, eng.sendWhenDue)
+}
+
+// pushRepeat appends r to q, and has q served by send.
+func (eng *Engine) pushRepeat(q *repeatQueue, r repeat, send func(repeat) error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.bytes >= maxRepeatBytes {
@@ -102,42 +107,47 @@ func (eng *Engine) queueRepeat(r removal, bytes int) {
 		return
 	}
 	if len(q.repeats) == 0 {
-		isStarted := eng.Go(eng.sendRepeats)
+		isStarted := eng.Go(func() { eng.serveRepeats(q, send) })
 		if !isStarted {
 			return
 		}
 	}
-	q.repeats = append(q.repeats, repeat{r, time.Now().Add(repeatDelay), bytes})
-	q.bytes += bytes
+	q.repeats = append(q.repeats, r)
+	q.bytes += r.bytes
 }
 
-// sendRepeats serves the queue until it is empty.
-func (eng *Engine) sendRepeats() {
+// serveRepeats calls send for each repeat, until q is empty.
+func (eng *Engine) serveRepeats(q *repeatQueue, send func(repeat) error) {
 	for hasMore := true; hasMore; {
-		r := eng.repeats.first()
-		wait.Sleep(eng.writes.closing, time.Until(r.due))
-		if err := eng.sendRepeat(r.removal); err != nil {
+		if err := send(q.first()); err != nil {
 			eng.warnNotRepeated(err)
 		}
-		hasMore = eng.repeats.dropFirst()
+		hasMore = q.dropFirst()
 	}
 }
 
-// sendRepeat sends r, unless it could remove a session. It checks that only now, because any instance may have opened
-// such a map meanwhile. If the node must first catch up, it waits for as long as a pending invalidation would.
-func (eng *Engine) sendRepeat(r removal) error {
-	for {
-		switch r.findSessions() {
-		case noSessions:
-			return sendTogether(noWait, []removal{r})
-		case sessionsExist:
-			return nil
-		}
+// sendWhenDue sends r, unless it could remove a session.
+func (eng *Engine) sendWhenDue(r repeat) error {
+	wait.Sleep(eng.writes.closing, time.Until(r.due))
+	switch r.findSessions() { // only now, because any instance may have opened such a map meanwhile
+	case invalidation.NoSessions:
+		return sendTogether(noWait, []removal{r.removal})
+	case invalidation.UnknownSessions: // the repeats of loaded maps must not wait behind it
+		eng.pushRepeat(&eng.undecidedRepeats, r, eng.sendWhenCaughtUp)
+	case invalidation.HasSessions:
+	}
+	return nil
+}
+
+// sendWhenCaughtUp waits for as long as a pending invalidation would.
+func (eng *Engine) sendWhenCaughtUp(r repeat) error {
+	for !eng.node.IsCaughtUp() {
 		if eng.Err() != nil || eng.invalidations.IsClosed() {
 			return errMapsUnknown
 		}
 		wait.Sleep(eng.closing, catchUpInterval)
 	}
+	return eng.sendWhenDue(r)
 }
 
 func (eng *Engine) warnNotRepeated(err error) {
@@ -147,12 +157,14 @@ func (eng *Engine) warnNotRepeated(err error) {
 	}
 }
 
-// await waits until all repeats have been sent. Close must have started, or that takes up to repeatDelay.
-func (q *repeatQueue) await(ctx context.Context) error {
-	isDrained := q.drained.Await(ctx, q.isEmpty)
-	if !isDrained {
-		return fmt.Errorf("the invalidations of failed database writes were not all repeated: %w",
-			errs.WithContext(ctx, errs.ErrTimeout))
+// awaitRepeats waits until all repeats have been sent. Close must have started, or that takes up to repeatDelay.
+func (eng *Engine) awaitRepeats(ctx context.Context) error {
+	for _, q := range []*repeatQueue{&eng.repeats, &eng.undecidedRepeats} { // the first feeds the second
+		isDrained := q.drained.Await(ctx, q.isEmpty)
+		if !isDrained {
+			return fmt.Errorf("the invalidations of failed database writes were not all repeated: %w",
+				errs.WithContext(ctx, errs.ErrTimeout))
+		}
 	}
 	return nil
 }

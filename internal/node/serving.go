@@ -44,8 +44,8 @@ func (s *servingState) suspend() {
 // IsServing reports whether eventual lookups of replicated maps may return local entries.
 func (n *Node) IsServing() bool { return n.serving.active.Load() }
 
-// IsCaughtUp reports whether the node serves, and its replica has caught up since it was last reset. A node that is cut
-// off stays caught up. IsCaughtUp takes no lock.
+// IsCaughtUp reports whether the node serves, and its replica is at least as new as it has been since the node joined.
+// A node that is cut off stays caught up. IsCaughtUp takes no lock.
 func (n *Node) IsCaughtUp() bool {
 	m := n.member.Load()
 	return n.IsServing() && m != nil && m.HasEntries()

@@ -19,7 +19,7 @@ import (
 func runSmallCluster(t *testing.T, test func(*testing.T, *fixture), opts ...imdgotest.Option) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		s := &fixture{log: new(lockedBuffer)}
+		s := &fixture{name: "sessions", log: new(lockedBuffer)}
 		small := imdgotest.WithCacheOptions(imdgo.WithMemoryBytes(4<<20), imdgo.WithDeadMemberTimeout(time.Hour))
 		s.start(t, append(opts, small)...)
 		test(t, s)
@@ -70,19 +70,22 @@ func TestOverflowOfTagsSparesUnknownSessions(t *testing.T) {
 	testtier.Long(t)
 	t.Parallel()
 	for _, c := range []struct {
-		name   string
-		cutOff func(t *testing.T, s *fixture, follower string)
-		opts   []imdgotest.Option
+		name        string
+		cutOff      func(t *testing.T, s *fixture, follower string)
+		partitioned bool
+		opts        []imdgotest.Option
 	}{
-		{"join", restartCutOff, nil},
-		{"restart from disk", restartCutOff, []imdgotest.Option{imdgotest.WithDataDirs(t.TempDir())}},
-		{"snapshot", cutOffDuringSnapshot, nil},
+		{"join", restartCutOff, false, nil},
+		{"join with partitions", restartCutOff, true, nil},
+		{"restart from disk", restartCutOff, false, []imdgotest.Option{imdgotest.WithDataDirs(t.TempDir())}},
+		{"snapshot", cutOffDuringSnapshot, false, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			runSmallCluster(t, func(t *testing.T, s *fixture) {
 				writeBallast(t, s, 6<<20) // a snapshot on disk then has a registry without the sessions
 				time.Sleep(time.Minute)
-				sessions := open[string, int](t, s.Leader().Cache, "sessions", imdgo.Authoritative(), tagsFromKey)
+				s.partitioned = c.partitioned
+				sessions := openOn[int](t, s, s.Leader().Name, imdgo.Authoritative(), tagsFromKey)
 				ok(t, sessions.Set(ctx, "ada/token", 1))
 				follower := s.Followers()[0].Name
 				c.cutOff(t, s, follower)
@@ -132,6 +135,21 @@ func TestRepeatsWaitUntilTheInstanceKnowsTheMaps(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRepeatOfALoadedKeyDoesNotWaitForTheJoin(t *testing.T) {
+	runSmallCluster(t, func(t *testing.T, s *fixture) {
+		restartCutOff(t, s, "n1")
+		n := s.Node("n1")
+		prices := open[string, int](t, n.Cache, "prices")
+		failWriteOn(t, n, func(ctx context.Context) error { return n.Cache.InvalidateTags(ctx, "other") })
+		failWriteOn(t, n, func(ctx context.Context) error { return prices.Invalidate(ctx, "tea") })
+		time.Sleep(50 * time.Second)
+		wantLoad(t, prices, "tea", loadValue(3), 3)
+		time.Sleep(11 * time.Second)
+		wantLoad(t, prices, "tea", loadValue(4), 4)
+		s.Kill("n1")
+	})
 }
 
 func TestCloseWaitsForTheRepeatsOfAnInstanceThatIsCatchingUp(t *testing.T) {

@@ -11,8 +11,20 @@ import (
 // removal of the whole map, or the tags with a removal of all tagged entries. The wider removal takes the place of each
 // one that it replaces, so the order holds. Removing too much is safe for values that can be reloaded.
 //
-// Sessions can have tags too, and must not be removed for those of others. If [Config.KeepsTags] says that there may be
-// such entries, the tags get a limit of their own instead, beyond which the queue refuses new ones.
+// Sessions can have tags too, and must not be removed for those of others. Unless [Config.Sessions] rules out such
+// entries, the tags get a limit of their own instead, beyond which the queue refuses new ones.
+
+// Sessions tells whether there are entries that nothing can reload.
+type Sessions int
+
+const (
+	// NoSessions means that all entries can be reloaded.
+	NoSessions Sessions = iota
+	// HasSessions means that a map may hold such entries.
+	HasSessions
+	// UnknownSessions means that the node can tell only once it has caught up.
+	UnknownSessions
+)
 
 // Memory is the account of the invalidations that wait for a failing group.
 type Memory interface {
@@ -52,7 +64,7 @@ func (q *Queue) enforceMemoryLimit() {
 	}
 	limit := q.cfg.Memory.Limit()
 	u := measure(q.batches, failing, false)
-	keepsTags := u.exceeds(limit) && q.cfg.KeepsTags()
+	keepsTags := u.exceeds(limit) && q.cfg.Sessions() != NoSessions
 	if keepsTags {
 		u = measure(q.batches, failing, true)
 	}
@@ -134,15 +146,16 @@ func shares(batches []*batch, cursors []*cursor) iter.Seq2[Map, int64] {
 }
 
 // widenAttempt widens the largest removals of an attempt that was too large. If only tags that must stay exact are
-// left, it drops them.
+// left, it drops them. While that is unknown, they stay for the next attempt.
 func (q *Queue) widenAttempt(a *attempt) {
 	cursors := []*cursor{a.cursor}
-	keepsTags := q.cfg.KeepsTags()
+	sessions := q.cfg.Sessions()
+	keepsTags := sessions != NoSessions
 	u := measure(a.batches, cursors, keepsTags)
 	switch {
 	case u.widenable > 0:
 		q.widen(a.batches, cursors, largestShare(a.batches, cursors, keepsTags))
-	case u.keptTags > 0:
+	case u.keptTags > 0 && sessions == HasSessions:
 		q.dropTags(a)
 	}
 }

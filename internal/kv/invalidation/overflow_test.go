@@ -89,7 +89,7 @@ func TestOperationThatIsTooLargeIsWidened(t *testing.T) {
 
 func TestTagsOfSessionsAreNeverWidened(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
-		n.keepsTags.Store(true)
+		n.sessions.Store(int32(invalidation.HasSessions))
 		ticket := n.addTags(1, 2)
 		n.next(metadata).finish(errs.ErrTooLarge)
 		if applied, err := ticket.Await(t.Context()); applied || !errors.Is(err, errs.ErrFull) {
@@ -99,6 +99,21 @@ func TestTagsOfSessionsAreNeverWidened(t *testing.T) {
 		n.expect(metadata, "#3").apply()
 		if n.Dropped() != 1 || !n.hasLogged("invalidations_dropped") {
 			t.Errorf("%d drops are recorded, want 1, with a log message", n.Dropped())
+		}
+	})
+}
+
+func TestTagsThatAreTooLargeStayUntilTheSessionsAreKnown(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.sessions.Store(int32(invalidation.UnknownSessions))
+		n.addTags(1)
+		n.next(metadata).finish(errs.ErrTooLarge)
+		retry := n.expect(metadata, "#1")
+		n.sessions.Store(int32(invalidation.NoSessions))
+		retry.finish(errs.ErrTooLarge)
+		n.expect(metadata, "#*").apply()
+		if n.Dropped() != 0 {
+			t.Errorf("%d drops are recorded, want none", n.Dropped())
 		}
 	})
 }

@@ -29,7 +29,7 @@ type Config struct {
 	Node       Node
 	Cluster    Cluster
 	Memory     Memory
-	KeepsTags  func() bool     // reports whether tagged entries may be impossible to reload
+	Sessions   func() Sessions // tells whether tagged entries may be impossible to reload
 	Goroutines *panics.Group   // sends the removals; must stay open until Flush has returned
 	Closing    context.Context // stops the sending
 	Timeout    time.Duration   // the longest timeout of an attempt, and how long Flush waits
