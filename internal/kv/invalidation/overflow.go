@@ -157,6 +157,8 @@ func (q *Queue) widenAttempt(a *attempt) {
 		q.widen(a.batches, cursors, largestShare(a.batches, cursors, keepsTags))
 	case u.keptTags > 0 && sessions == HasSessions:
 		q.dropTags(a)
+	case u.keptTags > 0:
+		a.cursor.failing = true // limits the memory of the removals behind them
 	}
 }
 

@@ -118,6 +118,23 @@ func TestTagsThatAreTooLargeStayUntilTheSessionsAreKnown(t *testing.T) {
 	})
 }
 
+func TestTagsAreRefusedOnlyUntilSessionsAreRuledOut(t *testing.T) {
+	run(t, func(t *testing.T, n *node) {
+		n.sessions.Store(int32(invalidation.UnknownSessions))
+		n.limit.Store(8)
+		n.addTags(1, 2)
+		n.next(metadata).finish(errs.ErrTooLarge)
+		retry := n.next(metadata)
+		if _, err := n.AddTags([]uint64{3}); !errors.Is(err, errs.ErrFull) {
+			t.Errorf("AddTags() = %v, want ErrFull", err)
+		}
+		n.sessions.Store(int32(invalidation.NoSessions))
+		n.addTags(3)
+		retry.finish(errs.ErrNoLeader)
+		n.expect(metadata, "#*").apply()
+	})
+}
+
 func TestTagIsStoredOnceForAllPartitions(t *testing.T) {
 	run(t, func(t *testing.T, n *node) {
 		const count = 100_000

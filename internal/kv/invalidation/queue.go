@@ -161,6 +161,9 @@ func (q *Queue) enqueue(t *Ticket, maxOperation int, build func(stamp) []*batch)
 	if q.closed {
 		return errs.ErrClosed
 	}
+	if q.refusesTags {
+		q.enforceMemoryLimit() // the node may have ruled out sessions since
+	}
 	if q.refusesTags && t.m == (Map{}) {
 		q.dropped.Add(1) // so that GetOrLoad reloads the values, as after a crash
 		return fmt.Errorf("%w: too many tags are pending; retry when the cluster is available", errs.ErrFull)
